@@ -24,7 +24,7 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Gives the counters of all cores to `meter`, until it is dropped.
+/// Periodically feeds the transfer counters of all cores into `meter`, until the meter is dropped.
 async fn run_meter(port: Rc<Port<NodeMessage>>, meter: Weak<RefCell<Meter>>) {
     while let Ok(cores) = port.call_all(NodeMessage::Stats).await {
         let cores: Vec<_> = cores.iter().filter_map(|core| core.anti_entropy.as_ref()).collect();
@@ -159,8 +159,9 @@ impl Membership {
         Ok(status)
     }
 
-    /// Whether the node leads its shard set, or the storage nodes, and whether it has all samples
-    /// to do so. The other nodes are asked, so that the response also holds while etcd is down.
+    /// The election status in the format of M3's aggregator: whether this node leads, and whether
+    /// it has all samples and so could lead. It asks the other nodes, so that the answer is also
+    /// right while etcd is down.
     pub(super) async fn election_status(&self) -> Result<Reply, ApiError> {
         let (is_leader, can_lead) = match self.others().zip(self.core.coordinator.cluster()) {
             Some((others, cluster)) => {
@@ -181,8 +182,8 @@ impl Membership {
         Ok(json_reply(&json!({ "status": { "flushStatus": flush } })))
     }
 
-    /// The probes of m3db-operator. It creates the placement once all pods are ready, so a node
-    /// that is in none counts as bootstrapped.
+    /// Answers the probes of m3db-operator. The operator creates the placement only once all pods
+    /// are ready, so a node that is not in a placement counts as bootstrapped.
     pub(super) fn bootstrapped(
         &self,
         is_required: bool,

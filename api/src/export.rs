@@ -21,7 +21,8 @@ struct ExportBody {
     encoder: ExportEncoder,
     /// Keeps the export listed until its last chunk.
     listed: Rc<QueryGuard>,
-    /// Gets the warning about deltas if the headers were sent without it.
+    /// Where to report the warning about deltas if it comes up after the headers were sent. `None`
+    /// once it was sent or reported.
     problems: Option<Rc<Problems>>,
 }
 
@@ -79,7 +80,8 @@ impl ReadHandler {
         }))
     }
 
-    /// Makes the first chunk before it replies, so that most errors get their status.
+    /// Starts an export. The first chunk is produced before the reply, so that most errors can
+    /// still set the HTTP status.
     pub(super) async fn export(
         &self,
         call: ExportCall,

@@ -77,7 +77,7 @@ impl ReadHandler {
         &self.core.shared.settings.config.graphite
     }
 
-    /// Evaluates targets. Meanwhile they are `listed` as a query.
+    /// Evaluates the targets of a render request, and describes it in the list of running queries.
     async fn render(&self, call: &GraphiteCall, listed: &QueryGuard) -> Result<Reply, ApiError> {
         let params = Params(call);
         let config = self.graphite_config();
@@ -222,7 +222,8 @@ impl ReadHandler {
         fetch.range_max_ms = fetch.range_max_ms.or(range_max.map(in_ms));
         fetch.require_exhaustive = fetch.require_exhaustive.or(require_exhaustive);
         if matches!(call.endpoint, Endpoint::CompleteTags | Endpoint::CompleteValues) {
-            // An editor needs some suggestions, also if the series are too many to read them all.
+            // A query editor needs some suggestions even if there are too many series to read them
+            // all.
             fetch.require_exhaustive.get_or_insert(false);
         }
 

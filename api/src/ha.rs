@@ -53,8 +53,9 @@ impl Deduplicator for CallHandler {
 }
 
 impl WriteHandler {
-    /// Removes the samples that relabeling drops, and those of standbys. It runs each time that a
-    /// body is read, and calls `before_waiting` if it has to ask core 0.
+    /// Removes the samples that relabeling drops, and those from the standbys of HA pairs. It runs
+    /// each time a body is decoded. It calls `before_waiting` if it has to wait for an election on
+    /// core 0.
     pub(super) async fn deduplicate(
         &self,
         write: (Destination, &Rewrite<'_>),
@@ -71,7 +72,8 @@ impl WriteHandler {
         Ok(retain(rewritten, batch, elected))
     }
 
-    /// For which times the senders of a rewritten batch are elected; `None` if it has none.
+    /// Finds the time ranges for which each HA replica in a batch is the elected one. `None` if the
+    /// batch has no samples from HA pairs.
     async fn elect(
         &self,
         to: Destination,

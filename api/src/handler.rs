@@ -109,7 +109,9 @@ impl HttpHandler {
         wanted.map_or(Ok(()), |wanted| wanted.check(request))
     }
 
-    /// A read stays `listed` as running, and keeps its tenant's slot, until that is dropped.
+    /// Runs a call, and turns a panic into an error. For a read, it stores a guard in `listed`.
+    /// Until that guard is dropped, the read is listed as running and keeps its tenant's query
+    /// slot.
     async fn run_call(
         &self,
         call: Call,
@@ -143,8 +145,9 @@ impl HttpHandler {
         })
     }
 
-    /// Writes the response to a read in slices. With tenants that happens in their turns, and so
-    /// does compression: both may take longer than the query, and other tenants must not wait.
+    /// Serializes the response to a read, yielding regularly. With tenants, serializing and
+    /// compressing use the tenant's own time slices: both may take longer than the query, and must
+    /// not delay other tenants.
     async fn render_in_turns(
         &self,
         shape: &ReplyFormat,
@@ -197,8 +200,8 @@ impl HttpHandler {
     }
 }
 
-/// Whether another site forwards a write. If its URL names the endpoint of another protocol, the
-/// errors are not about its samples.
+/// Whether a write is a remote write that another site forwards. A forwarded request to another
+/// protocol's endpoint does not count: its errors come from the wrong URL, not from its samples.
 fn is_from_site(call: &WriteCall) -> bool {
     call.options.forwarded_by.is_some() && call.format == Format::RemoteWrite
 }
@@ -229,7 +232,8 @@ impl Handler for HttpHandler {
             None => Ok(()),
         };
         let admitted = authorized.and_then(|()| self.origins.check(self.listener, request));
-        // After the check of the origin, which must not take a tenant's name for a login.
+        // Do this after the origin check, which must not mistake a tenant's name for an
+        // authenticated user.
         let admitted = admitted.and_then(|()| self.calls.identify_tenants(self.listener, request));
         admitted.map_err(|error| Api::reject(self.listener, request, error))
     }
@@ -295,7 +299,8 @@ impl Handler for HttpHandler {
         let mut response = rendered.unwrap_or_else(|panicked| {
             ReplyFormat::plain(request).render(Err(internal(&panicked)))
         });
-        // The response to a change is always sent, since the change has taken effect.
+        // Only responses to reads count against the client's limit on transfers. The response to a
+        // change is always sent, since the change has taken effect.
         if listed.is_some() || request.method == Method::Get {
             match self.calls.begin_transfer(request, response.body.len()) {
                 Ok(guard) => response.guard = guard,

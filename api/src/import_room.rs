@@ -1,4 +1,5 @@
-//! What `retentionSize` leaves to an import, for `m3ring import` and for the import endpoints.
+//! Checks how much room `retentionSize` leaves for an import, for `m3ring import` and for the
+//! import endpoints.
 
 use crate::context::Context;
 use m3_dbnode::namespace::Namespace;
@@ -65,10 +66,11 @@ impl Context {
     }
 }
 
-/// Follows the size of a body that is stored as it arrives.
+/// Estimates the disk space that a streamed import takes, to check it against `retentionSize`.
 #[derive(Default)]
 pub(crate) struct BodySize {
-    /// From the first rows with history on. Clients that send live samples this way pay nothing.
+    /// `None` until the body has samples old enough for `retentionSize` to delete. So clients that
+    /// send live samples to the import endpoints pay nothing for the estimate.
     estimate: Option<SizeEstimate>,
 }
 
@@ -107,14 +109,15 @@ impl BodySize {
         Ok(())
     }
 
-    /// Says so if older samples are deleted for those that were admitted.
+    /// A warning if the imported samples will make `retentionSize` delete the oldest stored
+    /// samples.
     pub(crate) fn warning(&mut self) -> Option<String> {
         let estimate = self.estimate.as_mut()?;
         (estimate.fit() == Fit::ReplacesOldest).then(|| estimate.describe())
     }
 }
 
-/// Whether some samples are old enough to be deleted for the size.
+/// Whether `retentionSize` is set, and some of the samples are old enough for it to delete them.
 fn has_history(core: &Context, rows: &Rows) -> bool {
     let config = &core.shared.settings.config;
     let now_ms = Timestamp(core.coordinator.now_ns()).to_ms();

@@ -178,7 +178,7 @@ impl CallHandler {
         listed.run(work).await.map_err(|Canceled| listing::canceled())?
     }
 
-    /// Handles any other call.
+    /// Handles a call that does not read series.
     async fn handle(&self, call: Call, body: &[u8]) -> Result<Reply, ApiError> {
         self.admit_call(&call).await?;
         self.dispatch(call, body, None).await
@@ -303,7 +303,7 @@ impl CallHandler {
         Some((others.view.id.to_string(), self.core.shared.settings.config.shared_digests(rules)))
     }
 
-    /// Where this core notes mistakes in the set-up.
+    /// Where this core records configuration mistakes for the status.
     pub fn noted_problems(&self) -> &Rc<Problems> {
         &self.core.problems
     }

@@ -41,7 +41,8 @@ pub(crate) fn details_of(call: &Call) -> Option<QueryDetails> {
             over(QueryKind::RemoteRead, text, start_ms.unwrap_or(0), end_ms.unwrap_or(0))
         }
         Call::Fragments(_) => without_range(QueryKind::Fragments, String::new()),
-        // A request to `render` describes itself as a query when its targets are parsed.
+        // Listed as a search at first. `render` changes its entry to a query once it has parsed its
+        // targets.
         Call::Graphite(call) if call.endpoint.reads_series() => {
             let texts = call.params.all("query").chain(call.params.all("expr"));
             let texts = texts.chain(call.params.all("target"));

@@ -177,8 +177,9 @@ impl ReadHandler {
         Ok(Reply::RemoteRead { results: results.collect(), notes: notes_of(notes) })
     }
 
-    /// Warns if deltas leave by a protocol whose clients do not show warnings, so the status says
-    /// it too. Another site knows them, and so does a client whose selector names their label.
+    /// Warns if a response has deltas that its client may mistake for cumulative counters. Clients
+    /// of `protocol` do not show warnings, so the status reports it too. There is no warning for
+    /// another m3ring site, or if the selector names `__temporality__`.
     pub(super) fn warn_of_deltas(&self, protocol: &str, outputs: &[ReadOutput], notes: &mut Notes) {
         let is_aware = |one: &Matcher| one.name == TEMPORALITY || is_site_marker(one);
         let unaware = outputs.iter().filter(|output| !output.matchers.iter().any(is_aware));
@@ -195,8 +196,9 @@ impl ReadHandler {
         notes.warnings.push(text);
     }
 
-    /// Lets a Prometheus read its own history. It adds its external labels to the matchers, and the
-    /// stored series have no replica label.
+    /// Lets a Prometheus of an HA pair read its own history. Prometheus adds its external labels to
+    /// the matchers, but the replica label is removed from stored series. So a matcher on that
+    /// label is changed to also match series without it.
     fn allow_for_pairs(&self, mut matchers: Vec<Matcher>) -> Vec<Matcher> {
         let config = &self.core.shared.settings.config.ha;
         let is_one_of = |list: &str, matcher: &Matcher| {
@@ -235,7 +237,8 @@ fn stats_of(cost: &QueryCost) -> QueryStats {
     }
 }
 
-/// A search for one result more than `limit`, which tells the reply whether any are left out.
+/// A search that asks for one result more than `limit`, so that the reply can tell whether results
+/// were left out.
 fn limited_search_of(call: MetadataCall) -> SearchRequest {
     let limit = call.options.truncate.filter(|limit| *limit > 0);
     let mut search = search_of(call);

@@ -19,7 +19,7 @@ pub struct Lifecycle {
     stopping: Cell<bool>,
     /// Whether all cores have replayed their commit logs.
     is_replayed: Cell<bool>,
-    /// Notified when they have, and when the node stops.
+    /// Notified when the replay has finished, and when the node stops.
     replayed: Notify,
 }
 

@@ -108,7 +108,8 @@ impl StatusHandler {
                         .map_err(|_| ApiError::timeout(DAILY_TIMEOUT))??,
                 };
 
-                // The uses of a metric include the queries of other tenants.
+                // Only an unrestricted caller sees usage counts, since they include other tenants'
+                // queries.
                 let usage = self.core.call_first_core(NodeMessage::Usage).await?;
                 let mut object = Object::begin(&mut json);
                 self.core.name_node(&mut object);

@@ -37,7 +37,8 @@ const LARGE_BODY_BYTES: usize = 16 << 10;
 const LARGE_BODIES_MANY: usize = 8;
 /// Bodies of at least this size are always decoded one at a time.
 const VERY_LARGE_BODY_BYTES: usize = 1 << 20;
-/// After this time a write yields between its steps, although its batch then leaves the CPU caches.
+/// Once a write has run for this long, it yields between its steps, even though its batch then
+/// drops out of the CPU caches.
 const LONG_TURN: Duration = Duration::from_millis(3);
 /// Bytes of a body that are copied between two yields.
 const COPIED_AT_ONCE: usize = 1 << 20;
@@ -129,8 +130,8 @@ impl WriteHandler {
     async fn admit_write<'a>(&'a self, call: &'a WriteCall) -> Result<Ingest<'a>, ApiError> {
         let options = &call.options;
         let tenant = call.user.as_deref().map_or(Tenant::OPERATOR, |user| &user.tenant);
-        // Another site has stored these series, and they must have the same labels here. The header
-        // is no way around the rules for a tenant.
+        // Skip relabeling for forwarded writes: the series must keep the labels that they have at
+        // the other site. A tenant must not be able to bypass the rules with that header.
         let skips_rules = options.is_forwarded && tenant.is_operator();
         let is_forwarded =
             options.is_forwarded && !self.relay.passes_on(options.forwarded_by.map(SiteId)).await;
@@ -206,8 +207,9 @@ impl WriteHandler {
         let exemplars = stored.exemplars;
         let WriteResponse { counts, panicked, .. } = &stored.response;
         if labels_unchecked && counts.malformed > 0 && panicked.is_none() {
-            // Samples that were stored already are stored again, which changes nothing. Exemplars
-            // have checked labels.
+            // Decode the body strictly and store it again. Storing the same samples twice changes
+            // nothing. The exemplars are stored already, since their labels were validated the
+            // first time.
             let mut read = self.decode(BodyReader::read_strictly, call, body, &write.turn).await?;
             drop(read.batch.exemplars.take());
             stored = write.store(read).await?;
@@ -281,7 +283,8 @@ impl WriteHandler {
         }
     }
 
-    /// Pauses if `error` is a lack of memory that may end before `until`, and otherwise returns it.
+    /// If `error` is a lack of memory that may end before `until`, waits so that the caller can try
+    /// again. Otherwise returns `error`.
     async fn wait_unless_final(&self, error: ApiError, until: Monotonic) -> Result<(), ApiError> {
         let has_waited = error.kind == ErrorKind::Unavailable
             && self.core.coordinator.writer.wait_for_memory(until).await;
@@ -333,7 +336,8 @@ struct HttpWrite<'a> {
     call: &'a WriteCall,
     deleted: Deleted,
     turn: DecodeTurn,
-    /// The Influx database, if some of its series are to be compared with those of others.
+    /// The write's Influx database, if it is due to be checked for series that it shares with other
+    /// databases.
     sampled: Option<&'a InfluxDatabase>,
     points: PointTimes,
 }
@@ -416,7 +420,8 @@ impl Protocol for HttpWrite<'_> {
             self.turn.end();
         }
 
-        // After a miss, the reader skips the attempt for the next bodies.
+        // After an attempt without labels has failed, the reader skips that attempt for the next
+        // bodies.
         let reader = &self.handler.reader;
         match needs_labels {
             Some(NeedsLabels::Inspected) => {}
@@ -503,8 +508,9 @@ impl DecodeQueue {
     }
 }
 
-/// The text format is that of `/api/v1/import/prometheus`. Line protocol has no endpoint for
-/// imports.
+/// When the response to a write counts the samples that rules hide or discard. That is always so
+/// for imports, which include the text format (`/api/v1/import/prometheus`). Influx line protocol
+/// has no import endpoint, so its writes are examined if they have old samples.
 const fn examination_of(call: &WriteCall) -> Examination {
     match call.format {
         _ if call.options.is_import => Examination::Always,

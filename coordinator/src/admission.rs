@@ -1,16 +1,20 @@
-//! Admission control for the reads of one core's clients (decision 0063).
+//! Admission control: decides whether a read of a client runs, waits or is rejected on this core
+//! (decision 0063).
 //!
-//! A core runs a limited number of reads, which it divides evenly among the clients that have any.
-//! A client's further reads wait in its queue. A burst is queued whole. But once a queue has not
-//! been empty for [`AdmissionLimits::delay`], it takes only as many reads as were completed in that
-//! time, and others are rejected. Meanwhile the client also loses slots for as long as its reads
-//! take longer than that. So the reads that run are completed, however many are sent.
+//! A core has a fixed number of *slots*, one for each running read. It divides them evenly among
+//! the clients that have reads, and a client's further reads wait in that client's queue. A short
+//! burst may fill the queue up to [`QUEUED_MAX`]. Once the queue has been non-empty for
+//! [`AdmissionLimits::delay`], it holds only as many reads as were completed during the last
+//! `delay`, and further reads are rejected. While reads are rejected, the client also loses a slot
+//! for each read that runs longer than `delay`. So the admitted reads finish, however many are
+//! sent.
 //!
-//! The cost of a read is not known in advance, and a cheap one should not wait for expensive ones.
-//! So a read that resembles none of those that run gets a short *trial* outside the limit.
+//! The cost of a read is not known in advance, and a cheap read should not wait behind expensive
+//! ones. So a waiting read whose [`Fingerprint`] differs from those of the client's running reads
+//! gets a *trial*: it may run for a short time without a slot.
 //!
 //! Invariant: a client's first read never waits. Rules and the requests of peers are not limited
-//! here, so nothing that holds a slot waits for another one.
+//! here, so a read that holds a slot never waits for a second slot.
 
 #[cfg(test)]
 mod tests;
@@ -24,50 +28,58 @@ use std::collections::{BTreeMap, VecDeque};
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
-/// The reads of one client that wait on a core, even in a burst.
+/// The most reads of one client that may wait on a core, even in a burst.
 const QUEUED_MAX: usize = 1024;
-/// A dashboard's queries arrive within a few seconds. So while a queue is younger than this many
-/// times its delay, it holds at least as many times the client's slots.
+/// A queue that has been non-empty for less than this many times [`AdmissionLimits::delay`] has
+/// room for at least this many times the client's slots. That lets the queries of a dashboard in,
+/// which arrive within a few seconds.
 const YOUNG_FACTOR: u8 = 4;
-/// The default number of slots on all cores together, and on one core at most.
+/// By default, the cores of a node divide [`NODE_SLOTS`] slots among them, and each core gets at
+/// most [`CORE_SLOTS_MAX`].
 const NODE_SLOTS: usize = 32;
 const CORE_SLOTS_MAX: usize = 16;
-/// The slots that a client keeps however slow its reads are.
+/// Slow reads do not reduce a client's slots below this number. It is also the lowest default
+/// number of slots of a core.
 const SLOTS_MIN: usize = 4;
-/// The reads of one client that run on a core without a slot, since they wait for other systems.
+/// The most reads of one client that may give up their slots on a core because they wait for a
+/// bucket or another site.
 const BLOCKED_MAX: usize = 1024;
-/// A read is blocked if for this long all reads together have used less than [`BUSY_MIN`].
+/// A running read counts as blocked on another system if, during this time, all reads of the core
+/// together have worked for less than [`BUSY_MIN`].
 const BLOCKED_AFTER: Duration = Duration::from_secs(1);
 const BUSY_MIN: Duration = Duration::from_millis(100);
 
-/// The trials of one client that run on a core, and how long each may take.
+/// The most trials (short runs without a slot) that one client may have on a core at once. Each may
+/// take [`TRIAL`].
 const TRIALS_MAX: usize = 2;
 const TRIAL: Duration = Duration::from_millis(500);
-/// How long a read for which the queue has no room waits for a trial.
+/// How long a read that found its queue full waits for a trial to begin, before it is rejected.
 const TRIAL_WAIT_MAX: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, Debug)]
 pub struct AdmissionLimits {
-    /// The reads that run on a core; positive.
+    /// The number of slots: the most reads that run on a core at once. Must be positive.
     pub running_max: usize,
     /// About how long a read waits under lasting overload.
     pub delay: Duration,
-    /// Whether reads are evaluated on this node, so that idle cores show spare capacity.
+    /// Whether this node stores series. Then it evaluates reads itself, and an idle core means that
+    /// there is capacity for more reads.
     pub has_shards: bool,
     /// Whether reads may wait for a bucket or another site.
     pub may_block: bool,
 }
 
 impl AdmissionLimits {
-    /// Every read runs on all `cores`. If each admitted as many as a single one does, a burst would
-    /// share them among hundreds of reads, which would all end late.
+    /// The default number of slots of each core: 16 on a node with 2 `cores`, 4 on a node with 8.
+    /// Every read does work on all cores. If each core of a large node admitted 16 reads, hundreds
+    /// would compete for the CPUs in a burst, and all would finish late.
     #[must_use]
     pub fn default_running_max(cores: usize) -> usize {
         (NODE_SLOTS / cores).clamp(SLOTS_MIN, CORE_SLOTS_MAX)
     }
 }
 
-/// A read is rejected because the node has more than it can complete.
+/// The error for a read that is rejected because the node has more reads than it can complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the node is overloaded: {running} queries of this client run on a worker thread, and {queued} \
@@ -82,7 +94,7 @@ pub struct Overloaded {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AdmissionCounts {
     pub queued: u64,
-    /// Since the start.
+    /// The reads rejected since the node started.
     pub rejected: u64,
 }
 
@@ -101,21 +113,22 @@ impl Fingerprint {
     }
 }
 
-/// The reads of one client, by the numbers of their tickets.
+/// The admission state of one client. Its reads are keyed by ticket number, which is the order of
+/// their arrival.
 struct Client {
     tickets: usize,
     running: BTreeMap<u64, Fingerprint>,
     blocked: usize,
-    /// Each with the gate that closes when it gets a slot.
+    /// The waiting reads. A read's gate is closed to tell the read that it has a slot.
     queue: BTreeMap<u64, (Fingerprint, Gate)>,
-    /// Since when the queue has not been empty.
+    /// When the queue last went from empty to non-empty.
     queued_since: Monotonic,
-    /// When the last reads were completed while others waited.
+    /// The completion times of recent reads that succeeded while others were queued, oldest first.
     completed: VecDeque<Monotonic>,
     trials: Semaphore,
     /// When the queue last had no room for a read.
     overflowed: Option<Monotonic>,
-    /// The slots of its share that it may not use.
+    /// By how many slots the client's share is reduced, because its reads were slow under overload.
     withheld: usize,
 }
 
@@ -134,7 +147,9 @@ impl Client {
         }
     }
 
-    /// How many reads may wait. With `share` of them, no slot is left idle.
+    /// The most reads that the queue may hold now. Under lasting overload, that is the number of
+    /// reads completed during the last `delay`, so that each waits about that long. It is at least
+    /// `share`, the client's number of slots, so that a freed slot always finds a waiting read.
     fn queued_max(&self, share: usize, delay: Duration, now: Monotonic) -> usize {
         if now.since(self.queued_since) < delay {
             return QUEUED_MAX;
@@ -156,11 +171,11 @@ impl Client {
     }
 }
 
-/// The admission of one core.
+/// The admission control of one core: its slots, and the queues of its clients.
 pub struct Admission {
     limits: AdmissionLimits,
     turns: QueryTurns,
-    /// Those that have tickets.
+    /// The clients that hold at least one [`Ticket`], by client id.
     clients: RefCell<BTreeMap<u64, Client>>,
     last_ticket: Cell<u64>,
     rejected: Cell<u64>,
@@ -178,7 +193,8 @@ impl Admission {
         AdmissionCounts { queued, rejected: self.rejected.get() }
     }
 
-    /// Gives a read of the client with this id a slot, a place in the queue, or neither.
+    /// Registers a read of `client`. The read gets a slot if one is free, and otherwise a place in
+    /// the client's queue. If the queue is full too, [`Ticket::wait`] rejects the read.
     pub fn enter(&self, client: u64, fingerprint: Fingerprint) -> Ticket<'_> {
         let number = self.last_ticket.replace(self.last_ticket.get() + 1);
         self.clients.borrow_mut().entry(client).or_insert_with(Client::new).tickets += 1;
@@ -191,6 +207,7 @@ impl Admission {
                 return State::Running;
             }
 
+            debug_assert!(client.tickets > 1, "a client's first read never waits");
             if client.queue.is_empty() {
                 client.queued_since = entered;
             }
@@ -214,7 +231,8 @@ impl Admission {
         }
     }
 
-    /// Calls `change` with a client and its share of the slots.
+    /// Calls `change` with the state of `client` and the number of slots that the client may use
+    /// now.
     fn change<T>(&self, client: u64, change: impl FnOnce(&mut Client, usize) -> T) -> T {
         let mut clients = self.clients.borrow_mut();
         let share = self.limits.running_max.div_ceil(clients.len());
@@ -227,22 +245,23 @@ impl Admission {
 
 enum State {
     Running,
-    /// It runs without a slot.
+    /// The read has given up its slot, and continues to wait for a bucket or another site.
     Blocked,
-    /// It has a slot once the gate has closed.
+    /// The read waits in the queue. The gate closes when the read gets a slot.
     Queued(Gate),
-    /// The queue has no room for it.
+    /// The queue had no room. The read is rejected, unless it finishes in a trial.
     Excess,
 }
 
-/// One read's part in the admission, which ends when this is dropped.
+/// A read's slot or its place in the queue. Dropping the ticket releases either.
 pub struct Ticket<'a> {
     admission: &'a Admission,
     client: u64,
     number: u64,
     fingerprint: Fingerprint,
     entered: Monotonic,
-    /// When it began to run in its slot.
+    /// When the read began to run in a slot; `None` before that, and after it has given up the
+    /// slot.
     begun: Option<Monotonic>,
     is_completed: bool,
     state: State,
@@ -253,14 +272,17 @@ impl Ticket<'_> {
         self.admission.change(self.client, change)
     }
 
-    /// Whether the read has no slot, and resembles none of those that have.
+    /// Whether the read should get a trial, a short run without a slot: none of the client's
+    /// running reads has its fingerprint. A read that has a slot is among those, and so gets none.
     #[must_use]
     pub fn deserves_trial(&self) -> bool {
         self.change(|client, _| client.running.values().all(|other| *other != self.fingerprint))
     }
 
-    /// Runs `work` for a short time. Returns `None` if that was not enough, or if the read gets a
-    /// slot before its trial begins. `timeout` is as in [`Self::wait`].
+    /// Runs `work` without a slot for at most [`TRIAL`], in case the read is cheap. If the read
+    /// gets a slot meanwhile, `work` runs to its end. Returns `None` if `work` did not finish in
+    /// time, or if the trial never began because the read got a slot first or waited too long.
+    /// `timeout` is the read's whole timeout.
     pub async fn run_trial<T, E>(
         &mut self,
         mut work: Pin<&mut impl Future<Output = Result<T, E>>>,
@@ -270,7 +292,7 @@ impl Ticket<'_> {
             State::Queued(admitted) => (admitted.clone(), self.wait_left(timeout)),
             _ => (Gate::new(), TRIAL_WAIT_MAX),
         };
-        // Beside fewer slots, trials run one at a time.
+        // A client that has lost slots runs one trial at a time, so each takes all permits.
         let trials = self.change(|client, _| client.trials.clone());
         let permits = self.change(|client, _| if client.withheld > 0 { TRIALS_MAX } else { 1 });
         let begins = time::timeout(wait_max, race(admitted.closed(), trials.acquire(permits)));
@@ -288,7 +310,7 @@ impl Ticket<'_> {
     /// Waits for a slot, and returns what is then left of the read's `timeout`.
     ///
     /// # Errors
-    /// The queue has no room, or too little of the time is left.
+    /// The queue had no room, or three quarters of `timeout` have passed without a slot.
     pub async fn wait(&self, timeout: Duration) -> Result<Duration, Overloaded> {
         let is_admitted = match &self.state {
             State::Running | State::Blocked => return Ok(timeout),
@@ -305,7 +327,8 @@ impl Ticket<'_> {
         Err(self.change(|of, _| Overloaded { running: of.running.len(), queued: of.queue.len() }))
     }
 
-    /// A read that began just before its deadline would only waste its slot.
+    /// How much longer the read may wait for a slot. It may wait for three quarters of its
+    /// `timeout`, since a read that began just before its deadline would only waste a slot.
     fn wait_left(&self, timeout: Duration) -> Duration {
         self.entered.plus(timeout / 4 * 3).since(time::now())
     }
@@ -325,11 +348,13 @@ impl Ticket<'_> {
         result
     }
 
-    /// Adapts the client's queue and slots to a read that ends after `took` in its slot.
+    /// Updates the client's limits when this read ends, after running in a slot for `took`. A slow
+    /// read during which the queue overflowed costs the client a slot. Any other read that succeeds
+    /// gives one back.
     fn adapt(&self, client: &mut Client, took: Duration, now: Monotonic) {
         let AdmissionLimits { delay, has_shards, .. } = self.admission.limits;
 
-        // Reads that time out must not make the queue longer.
+        // The queue's length follows the number of completions, so failed reads do not count.
         if self.is_completed && !client.queue.is_empty() {
             if client.completed.len() == QUEUED_MAX {
                 client.completed.pop_front();
@@ -337,7 +362,8 @@ impl Ticket<'_> {
             client.completed.push_back(now);
         }
 
-        // Without shards, a slow read that succeeds may only have waited for a distant system.
+        // A node without shards only waits for other machines, so there a slow read is a sign of
+        // overload only if it also fails.
         let is_slow = took > delay && (has_shards || !self.is_completed);
         let is_shedding = client.overflowed.is_some_and(|at| now.since(at) < took);
         if is_slow && is_shedding {
@@ -347,7 +373,9 @@ impl Ticket<'_> {
         }
     }
 
-    /// Gives up the slot of a read that waits for the bucket or another site while the core idles.
+    /// Frees this read's slot and returns, once the core has been nearly idle for
+    /// [`BLOCKED_AFTER`]: the read must then be waiting for the bucket or another site. Never
+    /// returns on a node that stores no series, or that has neither a bucket nor remotes.
     async fn release_when_blocked(&mut self) {
         let Admission { turns, limits, .. } = self.admission;
         if !limits.has_shards || !limits.may_block {

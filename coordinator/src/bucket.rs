@@ -1,11 +1,15 @@
-//! Moves a node's old blocks to its bucket, and keeps them there (decision 0062). Runs on core 0,
-//! and has the cores do the jobs.
+//! Moves a node's old blocks to its bucket, and maintains them there (decision 0062). Runs on core
+//! 0, which hands the jobs to the cores.
 //!
-//! Three tasks run side by side. This file chooses the work on files, which `rounds` carries out.
+//! An *object* is a block file in the bucket, and a *stub* is the local file with its labels and
+//! index. A *claim* lists the objects that a node needs. Garbage collection *marks* unclaimed
+//! objects, and deletes them later.
+//!
+//! Three tasks run concurrently. This file chooses the work on files, which `rounds` carries out.
 //! `claims` renews the claim and collects garbage. `peers` learns of the objects of other nodes.
 //!
-//! Invariant: no file changes until this run has claimed its objects and found them unmarked. The
-//! directory may be an old copy, whose objects are about to be deleted.
+//! Invariant: after a start, no file changes until the node has claimed its objects and checked
+//! them for marks. The data directory may be an old copy, whose objects are about to be deleted.
 
 mod claims;
 mod corrupt_stubs;
@@ -44,10 +48,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A namespace without any change is planned once in so many looks, since periods come of age.
+/// A namespace whose files have not changed is planned again after this many checks for work,
+/// because a period can become old enough to upload just by the passing of time.
 const IDLE_LOOKS: u32 = 30;
 
-/// Pauses that double while the occasions for them follow each other closely.
+/// An exponential backoff. Each pause is twice as long as the previous one if it follows soon after
+/// it, and otherwise starts again at the shortest length.
 #[derive(Clone, Copy, Debug, Default)]
 struct Cooldown {
     /// When the last pause began, and its length.
@@ -59,7 +65,7 @@ impl Cooldown {
         self.last.is_none_or(|(begun, pause)| time::now().since(begun) >= pause)
     }
 
-    /// With a pause that begins now.
+    /// Returns the state after starting a new pause now.
     fn next(self, shortest: Duration, longest: Duration) -> Self {
         let is_recent = |(begun, pause): &(Monotonic, Duration)| {
             time::now().since(*begun) < 2 * *pause + 2 * shortest
@@ -69,19 +75,20 @@ impl Cooldown {
     }
 }
 
-/// What is known of a namespace since the last look at it.
+/// The state of the bucket work for one namespace, as of the last listing of its files.
 #[derive(Debug, Default)]
 struct Summary {
-    /// `None` while the node has no placement.
+    /// The objects that peers may adopt from this node; `None` while the node has no placement.
     offers: Option<Vec<Offer>>,
     status: NamespaceStatus,
-    /// Whether this run has listed its files. Until then the other fields say nothing.
+    /// Whether the files were listed since the node started. Until then the other fields are only
+    /// defaults.
     is_listed: bool,
     has_corrupt_stubs: bool,
     plan: Plan,
-    /// A hash of the files that `plan` was made for, and the total uptime then.
+    /// A hash of the files that `plan` was made for, and the node's total uptime at that moment.
     planned: Option<(u64, Duration)>,
-    /// A hash of the stubs and tombstones that the claim has.
+    /// A hash of the namespace's stubs and tombstones as they were last written to the claim.
     claimed: Option<u64>,
     /// The last failure, until a round succeeds or nothing is left to do.
     failure: Option<String>,
@@ -98,25 +105,26 @@ pub struct BucketManager {
     timing: Timing,
     /// Held while files are rewritten, by this or by a deletion.
     purging: Semaphore,
-    /// Held by a deletion while the cores may have different tombstones.
+    /// Held during a deletion, while the cores may have different tombstones.
     deleting: Semaphore,
     claimant: Claimant,
     stubs: Stubs,
     planner: RefCell<Planner>,
     summaries: RefCell<BTreeMap<NamespaceId, Summary>>,
-    /// The node's objects that are not intact.
+    /// The node's objects that are lost, or marked for deletion. Intact objects have no entry.
     states: RefCell<BTreeMap<ObjectId, ObjectState>>,
     is_verified: Cell<bool>,
     claims: RefCell<claims::ClaimsState>,
     peers: RefCell<peers::Peers>,
-    /// Between requests for a flush.
+    /// The backoff between requests that the cores flush old samples.
     flushes: Cell<Cooldown>,
-    /// After an upload that was in vain, since each leaves an object behind for days.
+    /// The backoff after an upload whose object could not be used. Each such upload leaves an
+    /// unused object in the bucket for days.
     uploads: Cell<Cooldown>,
 }
 
 impl Coordinator {
-    /// On core 0: uses the node's bucket as long as the node runs. Returns only if it cannot begin.
+    /// Runs the node's work on the bucket, on core 0. Returns only if that work cannot start.
     #[boxed]
     pub async fn run_bucket(&self, holder: Holder) -> Result<(), BucketError> {
         let store = Rc::clone(self.node.bucket().ok_or(BucketError::NoBucket)?);
@@ -174,7 +182,7 @@ impl BucketManager {
         self.claimant.record().is_downloading
     }
 
-    /// Does the rounds of all namespaces in turn.
+    /// Forever does one round of jobs in each namespace in turn, and sleeps when none has work.
     async fn work(&self) -> ! {
         loop {
             let namespaces = self.namespaces();
@@ -234,7 +242,7 @@ impl BucketManager {
             }
         }
 
-        // Samples leave the disk only once the claim says where they are.
+        // Local samples may be removed only after the claim lists the objects that have them.
         let claimed = self.with_summary(namespace, |summary| summary.claimed);
         if claimed != Some(self.claim_fingerprint(&listing.inventory)) {
             return Ok(false);
@@ -253,7 +261,8 @@ impl BucketManager {
         }
         if matches!(done, Err(BucketError::NotAdopted(_))) {
             let Timing { retry_after, takeover, .. } = self.timing;
-            // Long enough that the time of the next upload does not end the series of pauses.
+            // The shortest pause must be long compared with an upload. Otherwise the next failure
+            // would come too late to count as a repetition, and the pauses would never grow.
             self.uploads
                 .update(|cooldown| cooldown.next(retry_after.max(takeover / 12), 4 * takeover));
         }
@@ -261,7 +270,9 @@ impl BucketManager {
         done
     }
 
-    /// Restores, claims, adopts or downloads stubs. Returns whether any has changed.
+    /// Renews the claim if it is outdated, and then does one piece of work on stubs: adopts peers'
+    /// objects, restores corrupt stubs, or downloads a period if `is_idle`. Returns whether any
+    /// stub has changed.
     async fn step_on_stubs(&self, listing: &Listing, is_idle: bool) -> Result<bool, BucketError> {
         let Listing { inventory, corrupt_stubs } = listing;
         let namespace = inventory.namespace;
@@ -304,7 +315,8 @@ impl BucketManager {
         self.run_round(inventory.namespace, None, jobs).await
     }
 
-    /// The next round of a namespace. A plan without work stands for a while if no file changes.
+    /// The next round of jobs for a namespace, if any. While no work is pending and no file
+    /// changes, planning is skipped for [`IDLE_LOOKS`] checks.
     fn plan(&self, inventory: &Inventory, situation: &Situation) -> Option<Round> {
         let fingerprint = inventory.fingerprint();
         let is_current = |(of, at): (u64, Duration)| {
@@ -334,7 +346,7 @@ impl BucketManager {
         self.run_round(namespace, Some(range_ns), jobs).await
     }
 
-    /// `None` while a node of a cluster has no placement.
+    /// The state of the node that the planner needs; `None` while a cluster node has no placement.
     fn situation(&self, is_cleaning: bool) -> Option<Situation> {
         let now_ns = self.node.now_ns();
         let after = self.store.setup.options.after;
@@ -361,8 +373,9 @@ impl BucketManager {
         })
     }
 
-    /// Has the cores flush, if old samples would otherwise stay in the memory of an idle node. The
-    /// pauses grow, since a trickle of such samples must not cause a flush each.
+    /// Has the cores flush if old samples would otherwise stay in the memory of an idle node, and
+    /// never be uploaded. The flushes back off, so that a trickle of old samples does not cause one
+    /// flush per sample.
     async fn request_flush_if_wanted(&self, namespace: NamespaceId) -> Result<(), BucketError> {
         let Timing { settle, takeover, .. } = self.timing;
         let is_wanted = self.with_summary(namespace, |summary| summary.plan.wants_flush);
@@ -375,7 +388,8 @@ impl BucketManager {
         Ok(())
     }
 
-    /// Rewrites the objects with deleted samples that this node is the first to upload.
+    /// For `clean_tombstones`: rewrites the objects that contain deleted samples, as far as this
+    /// node is the first among their replicas in the order of uploading.
     pub(crate) async fn rewrite_deleted(&self, namespace: NamespaceId) -> Result<(), BucketError> {
         loop {
             let _purging = self.purging.acquire(1).await;

@@ -5,7 +5,8 @@
 //! response. If the node exits earlier, some of the samples may be deleted. What is written after
 //! the request is kept.
 //!
-//! In a cluster every node does so with its own data ([`crate::cluster::delete`]).
+//! In a cluster every node does so with its own data ([`crate::cluster::delete`]). Those deletions
+//! have a *stamp*, the time at which they were requested.
 
 mod expire;
 mod free;
@@ -39,9 +40,10 @@ use std::sync::Arc;
 
 /// The core that leads deletions.
 const LEADER: CoreId = CoreId::FIRST;
-/// How often all cores look for files with deleted samples, because others were written meanwhile.
+/// The most passes over the block files in one cleaning. Another pass is needed if files with
+/// deleted samples were written during the last one.
 const ROUNDS_MAX: u32 = 10;
-/// Core 0 counts the tombstones once in this many flush checks.
+/// Core 0 counts the tombstones once in this many intervals between checks for a flush.
 const LOOKS_OF_FLUSHES: u32 = 100;
 
 /// Deletes series. Its state is used on core 0 only.
@@ -57,9 +59,10 @@ pub struct Deleter {
     pub(crate) purging: Semaphore,
     /// Set once the node has begun to use its bucket.
     pub(crate) bucket: OnceCell<Rc<BucketManager>>,
-    /// The highest number that a tombstone had since the start.
+    /// The highest tombstone number used since the node started.
     last_number: Cell<u64>,
-    /// The number of tombstones that could not be dropped the last time.
+    /// The number of tombstones left by the last automatic cleaning that failed. They do not count
+    /// toward the threshold for the next one.
     stuck: Cell<usize>,
 }
 
@@ -76,7 +79,8 @@ impl Deleter {
         Self { node, port, fetcher, cluster, turn, purging, bucket, last_number, stuck }
     }
 
-    /// The first of `count` new numbers, above those of `before` and of all that were dropped.
+    /// Allocates `count` tombstone numbers and returns the first. They are above the numbers in
+    /// `before`, and above those of all tombstones that were dropped since the node started.
     fn next_number(&self, before: &[Tombstone], count: usize) -> u64 {
         let last = before.last().map_or(0, |last| last.number).max(self.last_number.get());
         self.last_number.set(last + count as u64);
@@ -93,7 +97,7 @@ impl Deleter {
         let selectors = self.selectors_to_delete(&request)?;
         let storage = &request.fetch.storage;
         let namespaces = if storage.is_empty() {
-            // Hidden namespaces too, so that deleted samples do not come back with them.
+            // Include hidden namespaces, so that restoring one does not bring deleted samples back.
             self.node.catalog().storage().into_iter().map(|(id, _)| id).collect()
         } else {
             let always = (i64::MIN, i64::MAX);
@@ -104,7 +108,8 @@ impl Deleter {
                 .collect()
         };
 
-        // Samples that rules keep out of the unaggregated namespace are deleted with its own.
+        // Samples that rules keep out of the unaggregated namespace are stored in `inputs`. A
+        // deletion from the unaggregated namespace applies to them too.
         let what = Arc::clone(&self.node.catalog().downsampling);
         let mut namespaces: BTreeSet<_> = namespaces;
         if what.source.is_some_and(|source| namespaces.contains(&source)) {
@@ -112,8 +117,8 @@ impl Deleter {
         }
 
         let mut namespaces: Vec<_> = namespaces.into_iter().collect();
-        // The inputs of downsampling come last, so that their windows are recomputed from what is
-        // left.
+        // Delete from the namespaces that downsampling reads last. That triggers recomputing the
+        // windows from the remaining samples, and the new values must not be deleted again.
         namespaces.sort_by_key(|id| [what.source, what.inputs].contains(&Some(*id)));
 
         let SearchRequest { start_ms, end_ms, .. } = request;
@@ -168,7 +173,7 @@ impl Deleter {
             }
         }
 
-        // From now on every core relies on it, and matches tombstones without a limit.
+        // Check the patterns' cost now: the cores later match tombstones without any limit.
         check_patterns(&selectors)?;
 
         let budget = Budget::default();
@@ -257,7 +262,8 @@ impl Deleter {
         self.add_tombstones(namespace, job, &before, &files_after).await
     }
 
-    /// Adds the tombstones of a deletion to those of `before`.
+    /// Stores the tombstones in `before` together with new ones for `job`. On a standalone node,
+    /// the new ones cover each core's block files up to its entry in `last_files`.
     async fn add_tombstones(
         &self,
         namespace: NamespaceId,
@@ -284,7 +290,7 @@ impl Deleter {
     ) -> Result<(), CoordinatorError> {
         let dir = block::directory(self.node.store().blocks_dir(), namespace);
         if !self.node.store().namespaces().any(|store| store.id() == namespace) {
-            // It was deleted meanwhile, and everything with it.
+            // The namespace was deleted meanwhile, with all its data.
             return Ok(());
         }
         let written = tombstones::write(&dir, namespace, &each).await;
@@ -332,13 +338,16 @@ impl Deleter {
         let tombstones = self.node.deleter.tombstones(namespace);
         let Some(last) = tombstones.last() else { return Ok(()) };
 
-        // Files remember the number up to which they are clean, so none is used again.
+        // A file records the tombstone number up to which it is clean, so numbers must not be
+        // reused.
         let last_number = &self.last_number;
         last_number.set(last_number.get().max(last.number));
 
         for _ in 0..ROUNDS_MAX {
             if self.purge(namespace, last.number).await? {
-                // Another replica may still have the deleted samples.
+                // Keep the tombstones of cluster-wide deletions until their range has expired.
+                // Another replica may still have the deleted samples, and repair could copy them
+                // back.
                 let gone_ns = self.node.retention.gone_before(namespace);
                 let kept =
                     tombstones.iter().filter(|one| one.stamp_ms != 0 && one.to_ns >= gone_ns);
@@ -393,7 +402,7 @@ impl Deleter {
         loop {
             time::sleep(flushing.look_every() * LOOKS_OF_FLUSHES).await;
             let many = |id: &NamespaceId| {
-                // Tombstones with stamps would stay.
+                // Cleaning keeps the tombstones of cluster-wide deletions, so those do not count.
                 let count = self
                     .node
                     .deleter
@@ -415,10 +424,11 @@ impl Deleter {
         }
     }
 
-    /// Whether a stamped deletion changes anything in a namespace of this node.
+    /// Whether a cluster-wide deletion (one with a stamp) is new to this node and applies to
+    /// `namespace`.
     ///
     /// # Errors
-    /// It cannot be kept, so it must not be acknowledged.
+    /// This node cannot record the deletion, and so must not acknowledge it.
     fn admits_deletion(
         &self,
         namespace: NamespaceId,
@@ -431,7 +441,8 @@ impl Deleter {
         }
         job.check_room(&self.node, namespace, TOMBSTONES_MAX)?;
 
-        // It may come from another node, and every core relies on this.
+        // The job may come from another node, and the cores assume that a tombstone's matchers
+        // compile.
         Matchers::compile_all(&job.selectors)?;
         let known = self.node.deleter.tombstones(namespace);
         let is_new = job.deletions(namespace).iter().any(|one| !one.is_among(&known));

@@ -6,7 +6,8 @@
 //! storage holds nothing between two of them.
 //!
 //! Invariants: every sample is returned once, and those of a series in order of time. An export
-//! that would lack samples fails, and one that lacks downsampled ones has a warning.
+//! that cannot read some samples fails. It only warns if a part of its range is left only in
+//! aggregated namespaces.
 
 mod pieces;
 
@@ -40,10 +41,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const DAY_MS: i64 = 86_400_000;
-/// Pieces are collected until they take this much, so that a small export has each series once.
+/// Pieces are collected into one batch until it has this many bytes. A series appears once in a
+/// batch, so a small export lists each series once.
 const BATCH_BYTES: u64 = 4 << 20;
-/// A search for the next day with samples covers at most this part of the distance from the
-/// present. So it does not open the files of a large part of the data.
+/// One search for the next day with samples covers at most its distance from the present, divided
+/// by this number: 10 days when it begins 160 days ago. So a single search does not open a large
+/// part of the block files.
 const SEARCHED_PART: i64 = 16;
 /// The pause before a read that found no memory is repeated.
 const MEMORY_PAUSE: Duration = Duration::from_millis(250);
@@ -54,7 +57,7 @@ pub struct Export {
     /// The selectors, compiled. A series belongs to the first one that matches it.
     matchers: Vec<Matchers>,
     requested_ms: RangeInclusive<i64>,
-    /// The milliseconds after the current day.
+    /// The first and last millisecond that remain to be exported after the current day.
     left_ms: (i64, i64),
     keeps_days_apart: bool,
     pieces: Pieces,
@@ -66,9 +69,9 @@ pub struct Export {
 struct PieceReader {
     fetcher: Rc<Fetcher>,
     fetch: FetchOptions,
-    /// With the caller's restriction.
+    /// The selectors of the request, each with the caller's restriction added.
     selectors: Vec<Vec<Matcher>>,
-    /// The first metric that was read with deltas, and whether they have their label.
+    /// The first exported metric that has deltas, and whether it has the `__temporality__` label.
     deltas: OnceCell<(String, bool)>,
 }
 
@@ -158,7 +161,8 @@ impl Export {
         })
     }
 
-    /// Waits for a turn in which to encode series, if the export is that of a tenant.
+    /// If a tenant runs the export, waits for the tenant's next time slice on this core, in which
+    /// the caller may encode series. Otherwise returns `None` at once.
     pub async fn turn(&self) -> Option<QueryTurn> {
         let PieceReader { fetcher, fetch, .. } = &self.reader;
         let owner = fetcher.tenants(fetch).owner(false)?;
@@ -183,7 +187,7 @@ impl Export {
             match self.read(&piece, &mut bytes).await {
                 Ok(Ok(mut series)) => batch.append(&mut series),
                 Ok(Err(excess)) => self.pieces.divide(piece, excess),
-                // The piece may fit when the batch is sent.
+                // The piece may fit after the batch so far has been sent and freed.
                 Err(error) if lacks_memory(&error) && !batch.is_empty() => {
                     self.pieces.put_back(piece);
                     break;
@@ -225,9 +229,9 @@ impl Export {
 
         let bytes = *held_bytes + series.iter().map(bytes_of).sum::<u64>();
         while let Err(error) = self.held.grow_to(bytes) {
-            // A reservation keeps the bytes that it was refused.
+            // A failed `grow_to` still counts the requested bytes, so give them back.
             self.held.shrink_to(*held_bytes);
-            // Exports that wait with a batch could wait for each other.
+            // Wait only while holding no memory, or two exports could wait for each other.
             let may_wait = *held_bytes == 0 && time::now().plus(MEMORY_PAUSE) < deadline;
             if !may_wait || !matches!(error, FetchError::Memory(_)) {
                 return Err(error.into());
@@ -359,7 +363,8 @@ impl PieceReader {
         .await
     }
 
-    /// Remembers a metric with deltas, unless they have their label and the `selector` names it.
+    /// Remembers the first metric with deltas, for [`Export::delta_warning`]. Deltas with the
+    /// `__temporality__` label need no warning if `selector` names that label.
     fn note_deltas(&self, read: &SeriesRead, selector: &[Matcher]) {
         let names_label = selector.iter().any(|matcher| matcher.name == TEMPORALITY);
         let details = read.details.as_ref().map_or(&[][..], |details| &details.series);
@@ -376,7 +381,9 @@ impl PieceReader {
         }
     }
 
-    /// The series of a piece and how many matched, with samples or not; or of what it has too many.
+    /// Reads a piece. Returns its series, and the number of series that matched, including those
+    /// without samples. The inner error says whether the piece has too many series or too many
+    /// samples, and must be divided.
     async fn read(
         &self,
         piece: &Piece,
@@ -398,10 +405,11 @@ impl PieceReader {
                 series_max: series_max.saturating_add(1),
                 cut: false,
                 samples_max,
-                // By this and `for_query`, a primary knows a piece (`Sharded::is_piece`).
+                // A primary recognizes an export by this field and `for_query`
+                // (`Sharded::is_piece`).
                 is_counted: false,
                 shards: piece.shards(),
-                // The response then says which limit is exceeded.
+                // With this field, the response says which limit is exceeded.
                 for_query: Some(QueryRead { reach, uses_starts }),
             };
 
@@ -458,7 +466,8 @@ fn selectors_of(request: &ExportRequest) -> Result<Vec<Vec<Matcher>>, Coordinato
     Ok(all)
 }
 
-/// Whether a counter has a reset that only its start timestamps show, as unlabeled deltas have.
+/// Whether a counter has a reset that only its start timestamps reveal, because the value did not
+/// decrease. That is typical of deltas stored without the `__temporality__` label.
 fn needs_starts(series: &Series, starts: &[(i64, i64)]) -> bool {
     !starts.is_empty()
         && series.points.array_windows().any(|[(before_ms, before), (ms, value)]| {
@@ -473,7 +482,8 @@ fn check_complete(warnings: &[String]) -> Result<(), CoordinatorError> {
     Err(CoordinatorError::IncompleteExport(warning.clone()))
 }
 
-/// Whether a read is over the memory limit of one query. It evaluates nothing else that could fail.
+/// Whether a read has exceeded the memory limit of one query. An export evaluates no PromQL, so
+/// that is its only possible execution error.
 const fn exceeds_query_memory(error: &CoordinatorError) -> bool {
     matches!(error, CoordinatorError::Query(QueryError::Execution(_)))
 }

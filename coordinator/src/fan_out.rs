@@ -137,7 +137,8 @@ pub(crate) struct NodeResults<T> {
     pub node: Option<Arc<str>>,
     /// In the order of its cores.
     pub responses: Vec<T>,
-    /// The last changes that the node's cores, and those of second replicas, knew before they read.
+    /// For the result cache: the latest changes of stored samples that the node's cores, and those
+    /// of its second replicas, knew of before they read.
     pub changes: Vec<Change>,
 }
 
@@ -158,7 +159,7 @@ pub(crate) async fn send_each<R: ToOwner>(
     receive_all(replies).await
 }
 
-/// As [`send_each`], in messages that the requests share with those of other fragments.
+/// Like [`send_each`], but requests of concurrent fragments to the same core share one message.
 pub(crate) async fn send_each_shared(
     (port, outbox): (&Port<Message>, &FragmentOutbox),
     requests: Vec<(CoreId, EvaluateFragment)>,

@@ -47,7 +47,8 @@ pub(crate) struct ReadContext<'a> {
     pub is_instant: bool,
     /// How the fragments of a query are read.
     pub reads: Reads,
-    /// For each fragment that was read, whether that happened as planned after all.
+    /// For each fragment that was read: whether it was read as originally planned, and not narrowed
+    /// by the other side of a join.
     pub is_whole: RefCell<Vec<bool>>,
     /// Whether the cores of each node aggregate one after the other, to save memory.
     pub is_serial: bool,
@@ -55,25 +56,27 @@ pub(crate) struct ReadContext<'a> {
     pub metrics: Vec<String>,
     /// For each fragment, the namespaces to read instead of those that its range calls for.
     pub sources: &'a [Vec<Source>],
-    /// What the fragments were read from.
+    /// Which nodes served the fragments, for the result cache.
     pub origin: RefCell<Origin>,
     /// The memory of the raw series that a query has read from this site.
     pub raw: RefCell<Vec<Reservation>>,
 }
 
 impl ReadContext<'_> {
-    /// The number of series at which a core need not read on, since a limit is exceeded.
+    /// The number of series at which a core may stop reading, because the limit of the request or
+    /// of its tenant is exceeded.
     pub(crate) fn series_max(&self) -> u64 {
         self.limits.series.min(self.tenants.series_read_max())
     }
 
-    /// The limits of a request whose memory is counted only if it is that of a tenant.
+    /// The deadline for a request to the cores, with the read's memory account only if the read
+    /// belongs to a tenant.
     pub(crate) fn tenant_limits(&self) -> RequestLimits {
         let budget = self.memory.owner().map(|_| Arc::clone(&self.memory));
         RequestLimits { deadline: self.deadline, budget, metrics: Vec::new() }
     }
 
-    /// Charges raw series to the read.
+    /// Counts `bytes` of raw series against the read's memory, until the read ends.
     pub(crate) fn hold_raw(&self, bytes: u64) -> Result<(), CoordinatorError> {
         let mut held = self.memory.hold();
         held.grow_to(bytes)?;
@@ -82,7 +85,7 @@ impl ReadContext<'_> {
     }
 }
 
-/// What a read returns, which decides whose filter applies.
+/// What a read returns. That decides which of the configured filters selects the sites to ask.
 #[derive(Clone, Copy)]
 pub(crate) enum ReadKind {
     /// Series, with or without samples.
@@ -156,7 +159,7 @@ impl Fetcher {
         RequestTenants::new(&self.shared.tenants, &self.node.catalog(), &scope.names)
     }
 
-    /// A new account for the memory and the turns of a read.
+    /// A new memory account for a read. It also names the tenant whose time slices the read uses.
     pub(crate) fn memory(&self, fetch: &FetchOptions) -> Arc<QueryMemory> {
         self.shared.storage.queries_memory.begin_for(self.tenants(fetch).owner(fetch.is_for_rule))
     }
@@ -227,13 +230,14 @@ impl Fetcher {
     ) -> Result<Vec<Source>, CoordinatorError> {
         let mut sources = self.choose_sources(fetch, matchers, range)?;
         if fetch.is_for_graphite {
-            // A sample stays valid for twice its resolution, which would fill the gaps of a series.
+            // Hide the resolution. PromQL keeps a sample valid for twice its resolution, which
+            // would fill gaps that Graphite must show.
             sources.iter_mut().for_each(|one| one.resolution_ms = one.resolution_ms.min(1));
         }
         Ok(sources)
     }
 
-    /// As [`Self::sources`], with the resolutions of the namespaces.
+    /// Like [`Self::sources_of`], but keeps the true resolutions for Graphite too.
     pub(crate) fn choose_sources(
         &self,
         fetch: &FetchOptions,
@@ -303,8 +307,9 @@ impl Fetcher {
         }
     }
 
-    /// The length to which a range of `matched` milliseconds must be cut; `None` if it is within
-    /// the limit.
+    /// Checks a range of `matched` milliseconds against the limit on ranges. Returns `None` if it
+    /// is within the limit, and otherwise the length to cut it to. Fails instead of cutting if the
+    /// request requires exhaustive results.
     pub(crate) fn range_limit(
         &self,
         fetch: &FetchOptions,
@@ -327,8 +332,9 @@ impl Fetcher {
         )))
     }
 
-    /// Whether to report that a read waited. None ever does, because reads share a core in turns:
-    /// it is so only if `m3db.query.limits` says `forceWaited`, by which M3's users test clients.
+    /// Whether to report that a read waited for M3's query permits. m3ring has no such permits, so
+    /// this is true only if `m3db.query.limits` has `forceWaited`, which M3's users set to test
+    /// their clients. Fails if the request forbids waiting then.
     pub(crate) fn waits(&self, fetch: &FetchOptions) -> Result<bool, CoordinatorError> {
         let limits = self.node.catalog().query_limits;
         let waits = limits.series.is_some_and(|limit| limit.is_wait_forced);

@@ -1,13 +1,15 @@
-//! Write forwarding, with storage as its queue (decision 0045).
+//! Write forwarding: sends stored samples to remote write targets, with storage as the queue
+//! (decision 0045).
 //!
-//! A target has windows as a resolution of [`crate::downsample`] has, with a leader, a turn and a
-//! progress of its own. The [`leader`] has the late samples sent that replicas have noted, and then
-//! the next windows. The cores that read them encode them as a [`batch`] of requests, and [`send`]
-//! these to the [`target`]. The samples of tenants that it throttles are [`deferred`] to their
-//! [`backlog`], which is sent beside the windows.
+//! Time is divided into windows, as in [`crate::downsample`]. Each target has its own leader node
+//! and its own progress. The [`leader`] first has the replicas send the late samples that they have
+//! noted, and then the next windows. The cores that read the samples encode them as a [`batch`] of
+//! requests, and [`send`] those to the [`target`]. If the target throttles a tenant, that tenant's
+//! samples are [`deferred`] to a [`backlog`], which is sent in parallel with the windows.
 //!
-//! Invariant: progress moves, and notes are dropped, only when the target has responded to every
-//! request for their samples, and the deferred ones are in a backlog on disk.
+//! Invariant: the progress advances, and notes of late samples are dropped, only when the target
+//! has responded to every request for those samples, and all deferred samples are in a backlog on
+//! disk.
 
 mod backlog;
 mod batch;
@@ -51,9 +53,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The requests of one core to one target at once, unless the settings have a limit.
+/// The default for the most concurrent requests from one core to one target.
 const REQUESTS_AT_ONCE: usize = 8;
-/// A range whose requests take too much memory is read in so many parts.
+/// If the requests for a time range take too much memory, the range is split into this many parts.
 const PARTS_OF_A_RANGE: i64 = 4;
 /// How often a core checks whether the leader still waits.
 const CANCEL_CHECKED_EVERY: Duration = Duration::from_secs(1);
@@ -70,11 +72,11 @@ pub struct Forwarder {
 pub struct Target {
     pub id: TargetId,
     sender: Rc<Sender>,
-    /// On core 0: the status of the target's windows, under their length.
+    /// On core 0: the status of the target's windows, keyed by the forwarding interval.
     statuses: WindowStatuses,
     /// On core 0: how many windows the next job may have.
     windows_at_once: Cell<i64>,
-    /// On core 0: the progress that the disk had at the start.
+    /// On core 0: the progress that was recorded on disk when the node started.
     recorded: Cell<Option<Progress>>,
     /// On core 0: nodes that could not send while others could, and since when they are left out.
     avoided: RefCell<Option<(BTreeSet<Arc<str>>, Monotonic)>>,
@@ -88,7 +90,8 @@ impl Target {
         &self.sender.settings.name
     }
 
-    /// Whether its id changes with its settings. It then continues a target that is gone.
+    /// Whether the target has no configured name, so that its id changes when its settings do. Such
+    /// a target takes over the progress of a target that has disappeared from the configuration.
     #[must_use]
     pub fn is_unnamed(&self) -> bool {
         self.sender.settings.is_unnamed
@@ -99,8 +102,8 @@ impl Target {
         self.recorded.set(Some(recorded));
     }
 
-    /// Keeps the failure of a job for the status. A node without a majority may be the only one
-    /// that is cut off, and says nothing about the target.
+    /// Records the failure of a job for the status. A missing majority is recorded as this node's
+    /// error and not as the target's, since this node may be the only one that is cut off.
     fn note_failure(&self, error: &WindowsError) {
         match error {
             WindowsError::NoMajority { .. } => self.sender.set_node_error(error.to_string()),
@@ -241,15 +244,17 @@ impl Forwarder {
         }
     }
 
-    /// A digest read shows only the journal, and has to show every sample that was stored before
-    /// its window was closed or its note was taken.
+    /// Waits until every stored sample is in the journal. Replicas compare only their journals in a
+    /// digest read, which must cover every sample that was stored before its window was closed, or
+    /// before the note of its lateness was taken.
     async fn wait_for_journal(&self) {
         if let Some(cluster) = self.fetcher.cluster.get() {
             cluster.journal.wait_for_stored().await;
         }
     }
 
-    /// Returns when the leader has stopped waiting, or another replica should send instead.
+    /// Waits until this core should stop sending, and returns why: the leader no longer waits for
+    /// the result, or another replica can reach the target and should send instead.
     async fn give_up(&self, target: &Target, pending: &CoreRequest<ForwardSamples>) -> FetchError {
         let canceled = async {
             while !pending.reply.is_abandoned() {
@@ -262,7 +267,7 @@ impl Forwarder {
         }
     }
 
-    /// Sends this core's samples of a request.
+    /// Sends the samples that the leader's request selects among this core's series.
     async fn send_samples(
         &self,
         pending: &CoreRequest<ForwardSamples>,
@@ -292,7 +297,8 @@ impl Forwarder {
 
         while from_ns <= last_ns && from_ns < i64::MAX {
             let range_ns = (from_ns, last_ns.min(from_ns.saturating_add(span_ns - 1)));
-            // A backlog has all samples of its span, and must not undo a deletion at the target.
+            // Send the time of the windows with a backlog too. A backlog has all samples of its
+            // time span, and the target needs that time to keep them from undoing a deletion.
             let has_windows = request.omits_late || request.is_backlog;
             let window_ms = has_windows.then(|| Timestamp(from_ns).to_ms());
             let deferred = request.deferred.as_ref().map(|of| Rc::new(Deferred::new(of, range_ns)));

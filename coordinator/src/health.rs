@@ -5,7 +5,8 @@
 //! replica that lost a hedge, or cannot read its disk or the bucket. All cores share the result,
 //! and read it without a lock.
 //!
-//! Invariant: this only changes which replicas a read prefers. It never costs a quorum.
+//! Invariant: health only changes which replicas a read prefers. An impaired replica is still read
+//! if the quorum needs it.
 
 #[cfg(test)]
 mod tests;
@@ -22,31 +23,35 @@ use std::time::Duration;
 use write_latency::PeakLatency;
 pub(crate) use write_latency::WriteLatency;
 
-/// A node's writes are slow if they take so many times as long as those of the others recently did
-/// at their worst, and [`SLOW_WRITE_MIN`].
+/// A node's writes count as slow if they take more than this many times the recent peak latency of
+/// the other nodes, and also more than [`SLOW_WRITE_MIN`].
 const SLOW_WRITE_FACTOR: u32 = 5;
 const SLOW_WRITE_MIN: Duration = Duration::from_millis(50);
 /// The status names a node once its writes have been slow for this long. By then the others have
 /// reported whether theirs were slow too.
 const SLOW_WRITES_NAMED_AFTER: Duration = Duration::from_secs(5);
 
-/// How long a replica is avoided after it has lost a hedge.
+/// How long reads avoid a replica after a hedged read found other replicas to be faster.
 const AVOIDED_MIN: Duration = Duration::from_secs(2);
-/// If it fails again when it is tried, it is avoided so many times as long.
+/// If a replica is late again soon after it was avoided, it is avoided this many times as long.
 const AVOIDED_FACTOR: u32 = 4;
-/// The longest time, which an error gets at once. Only then does the status name the replica.
+/// The longest time for which a replica is avoided. A replica that returns an error gets this time
+/// at once. The status names only replicas that are avoided for this long.
 const AVOIDED_MAX: Duration = Duration::from_secs(30);
 
-/// A primary that some node does not reach lacks its latest writes, and has to merge samples.
+/// The penalty for choosing a primary that some node cannot reach. Such a primary lacks that node's
+/// latest writes, and has to merge samples from other replicas. A read's plan prefers low
+/// penalties.
 const MISSES_WRITES: u32 = 1;
-// A second replica mostly just lists its journal, so an impaired one does less harm there.
+// An impaired node gets a lower penalty as a second replica than as the primary, because a second
+// replica mostly just lists its journal.
 const IMPAIRED_SECOND: u32 = 2;
 const IMPAIRED_PRIMARY: u32 = 4;
-/// In a search, a second replica also calls its primary.
+/// The penalty for a second replica that cannot reach its primary, which it must call in a search.
 const NO_LINK_BACK: u32 = 8;
 const NO_LINK: u32 = 1000;
 
-/// What a read has shown of a replica.
+/// Why a read has found that a replica should be avoided.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ReadFault {
     #[error("it responds much later than other replicas")]
@@ -68,7 +73,8 @@ impl Avoidance {
         now.since(self.since) < self.span
     }
 
-    /// Whether the replica has yet to serve reads for as long as it was avoided.
+    /// Whether the avoidance is in force, or ended less than its own length ago. A new fault then
+    /// counts as a repetition.
     fn is_recent(&self, now: Monotonic) -> bool {
         now.since(self.since) < 2 * self.span
     }
@@ -78,11 +84,11 @@ impl Avoidance {
 struct NodeHealth {
     incarnation: Option<u64>,
     report: HealthReport,
-    /// Whether it is the node that keeps this table.
+    /// Whether this entry describes the local node.
     is_own: bool,
     write_peak: PeakLatency,
     slow_writes_since: Option<Monotonic>,
-    /// Whether it lacks a link to or from some node that runs.
+    /// Whether the node lacks a connection to or from some other running node.
     is_unreached: bool,
     avoidance: Option<Avoidance>,
 }
@@ -138,7 +144,7 @@ pub struct Health {
 }
 
 impl Health {
-    /// Takes in what a node has reported. One that has restarted is no longer avoided.
+    /// Records a node's health report. If the node has restarted, reads stop avoiding it.
     pub(crate) fn set_report(&self, from: &Reporter<'_>, report: &HealthReport, now: Monotonic) {
         let Reporter { node, incarnation, is_own } = *from;
         self.change(|nodes| {
@@ -175,7 +181,7 @@ impl Health {
             let avoidance = &mut nodes.entry(Arc::clone(node)).or_default().avoidance;
             let span = match (fault, &*avoidance) {
                 (ReadFault::Failed(_), _) => AVOIDED_MAX,
-                // The reads that were in progress at the first fault count as one.
+                // Reads that were already running at the first fault do not extend the time.
                 (_, Some(last)) if last.is_in_force(now) => return,
                 (_, Some(last)) if last.is_recent(now) => {
                     AVOIDED_MAX.min(last.span * AVOIDED_FACTOR)
@@ -239,7 +245,8 @@ fn lacks_link(nodes: &Nodes, from: &str, to: &str) -> bool {
     nodes.get(from).is_some_and(|health| health.report.unreached.iter().any(|peer| peer == to))
 }
 
-/// Marks both ends of each missing link. A node that no other one reaches is simply down.
+/// Sets `is_unreached` for both nodes of each missing connection. Connections to a node that nobody
+/// reaches are ignored: that node is simply down.
 fn mark_unreached(nodes: &mut Nodes) {
     let mut ends = BTreeSet::new();
     for (node, health) in &*nodes {

@@ -172,12 +172,14 @@ impl Coordinator {
         RequestTenants::new(&self.shared.tenants, &self.catalog(), names)
     }
 
-    /// Waits for a turn of the tenants with these names, or else of the operators.
+    /// Waits for the next time slice on this core for the tenants with these `names`. Without
+    /// names, the slice is one of the operators' share.
     pub async fn turn_of(&self, names: &[String]) -> QueryTurn {
         self.node.turns().begin_for(self.limits_of(names).owner(false).as_ref()).await
     }
 
-    /// Runs a computation and the jobs of its `pool`, in turns as [`Self::turn_of`] gives them.
+    /// Runs a computation and the jobs of its `pool`, in the time slices of the tenants with these
+    /// `names` (see [`Self::turn_of`]).
     pub async fn compute<F: Future>(
         &self,
         names: &[String],
@@ -189,7 +191,8 @@ impl Coordinator {
         Ok(cores.run(work, pool).await?)
     }
 
-    /// The scope whose limits apply to `tenant`, if it has the label `tenants.label`.
+    /// The scope whose limits apply to `tenant`. `None` unless tenants are configured, and `tenant`
+    /// has a value for the label that `tenants.label` names.
     #[must_use]
     pub fn scope_of(&self, tenant: &Tenant) -> Option<TenantScope> {
         let catalog = self.catalog();
@@ -202,8 +205,8 @@ impl Coordinator {
         Export::new(Rc::clone(&self.fetcher), request)
     }
 
-    /// Joins a cluster, for good. A node may learn which one after it has begun to serve requests
-    /// that are not about data.
+    /// Joins a cluster, permanently. Before this call, the node may already serve requests that
+    /// need no data.
     pub fn join(&self, membership: Membership) {
         self.node.become_replica();
         self.queries.number_apart(membership.incarnation);
@@ -271,7 +274,7 @@ impl Coordinator {
         &self.queries
     }
 
-    /// An admission for the reads of this core's clients.
+    /// Creates the admission control for the reads of this core's clients.
     #[must_use]
     pub fn new_admission(&self, limits: admission::AdmissionLimits) -> admission::Admission {
         admission::Admission::new(limits, self.node.turns().clone())

@@ -39,7 +39,7 @@ use windows::WindowsMessage;
 pub enum Message {
     /// Do a part of the work on the bucket. From core 0.
     BucketTask(Box<bucket::CoreTask>),
-    /// To core 0.
+    /// A request to the bucket manager, which runs on core 0.
     Bucket(Box<bucket::BucketRequest>),
     /// Do a part of write forwarding.
     Forward(Box<ForwardMessage>),
@@ -70,8 +70,8 @@ pub enum Message {
     Tombstones(NamespaceId, Arc<Vec<Tombstone>>, ReplyTo<()>),
     /// Rewrite the block files that have deleted samples. From core 0 to all.
     Purge(NamespaceId, ReplyTo<Result<PurgeResult, BlockError>>),
-    /// Read these files in place of the old ones, which have nothing that the tombstone with this
-    /// number or an earlier one covers. From core 0 to all.
+    /// Switch to these rewritten files. They have no samples that the tombstones up to this number
+    /// cover. From core 0 to all.
     Rewritten(NamespaceId, Arc<Vec<RewrittenFile>>, u64, ReplyTo<()>),
     /// Do a part of freeing shards that have moved away. From core 0 to all.
     Free(FreeMessage),
@@ -90,7 +90,8 @@ pub enum Message {
     Inventory(InventoryJob),
     /// List the core's queries, or cancel one.
     Queries(TrackerRequest),
-    /// Return the number of the core's last change of settled samples.
+    /// For the result cache: return the number of the core's last change to samples old enough to
+    /// be cached.
     LastChange(ReplyTo<u64>),
     /// Return the metrics that queries read since the last such message. From core 0 to all.
     Uses(ReplyTo<Uses>),
@@ -106,9 +107,9 @@ pub struct ComputeRequest {
 }
 
 pub enum TenantMessage {
-    /// To core 0.
+    /// Deliver a node's report on its tenants. To core 0.
     Report(ReportTenants, ReplyTo<TenantsReported>),
-    /// To core 0.
+    /// Return the usage of tenants. To core 0.
     Usage(GetTenantUsage, ReplyTo<TenantUsageList>),
     /// Return the bytes in block files by the value of this label. From core 0 to all.
     StoredBytes(String, ReplyTo<Result<BTreeMap<String, u64>, FetchError>>),
@@ -130,16 +131,17 @@ pub enum FreeMessage {
     Drop(Arc<ShardSet>, ReplyTo<Result<FileNumber, DeleteError>>),
     /// Evict the dropped series and release the commit log, in the background.
     CleanUp(ReplyTo<()>),
-    /// Return whether that is done.
+    /// Return whether the work that [`Self::CleanUp`] started has finished.
     IsCleanedUp(ReplyTo<bool>),
     /// Rewrite some of the block files that have freed shards.
     Rewrite(NamespaceId, ReplyTo<PurgeResult>),
 }
 
-/// The ordinals of one core's series in one namespace.
+/// Names the series ordinals that routers must forget: those of one core in one namespace.
 #[derive(Clone, Debug)]
 pub struct StaleOrdinals {
-    /// The core's node and its new round; `None` for a core of this node.
+    /// For a core of another node: that node's id, and the core's new round of ordinals. `None` for
+    /// a core of this node.
     pub(crate) peer: Option<(Arc<str>, u64)>,
     pub(crate) core: CoreId,
     pub(crate) namespace: NamespaceId,
@@ -154,8 +156,9 @@ pub struct DeleteJob {
     pub selectors: Vec<Vec<Matcher>>,
     /// The first deleted millisecond since the epoch.
     pub start_ms: i64,
-    /// The last one.
+    /// The last deleted millisecond since the epoch.
     pub end_ms: i64,
-    /// In a cluster: the clock of the coordinator, which is not before the end. Otherwise zero.
+    /// In a cluster: the time of the request by the coordinator's clock, which is at least
+    /// `end_ms`. Zero on a standalone node.
     pub stamp_ms: i64,
 }

@@ -4,7 +4,7 @@
 //! etcd, and when a node comes or goes, only its own work moves. Nodes that see different
 //! candidates may both own the same work for a while, so it must be harmless if it runs twice.
 //!
-//! Invariant: a rank never changes, since nodes of two releases must agree on it.
+//! Invariant: the hash function never changes, since nodes of two releases must agree on the owner.
 
 use crate::cluster::Cluster;
 use crate::cluster::layout::Side;
@@ -26,7 +26,7 @@ pub enum Work<'a> {
 }
 
 impl Work<'_> {
-    /// Never zero.
+    /// The priority of `node` for this work: the highest rank owns it. Never zero.
     pub(crate) fn rank(self, node: &str) -> u64 {
         let node = node.as_bytes();
         let hash = match self {

@@ -1,7 +1,8 @@
 //! Queries: parse, plan, send the fragments to the cores, combine the results.
 //!
 //! Selector, range function and aggregation run on the core that owns the series; only partial
-//! results travel. Every core works on every fragment at once, in a cluster those of all nodes.
+//! results are sent back. Every core works on every fragment at once, in a cluster those of all
+//! nodes.
 
 mod cached;
 mod fragments;
@@ -42,18 +43,22 @@ use trace::TraceBuilder;
 /// The approximate size of a sample in a JSON response: a time, a value, brackets.
 const RESPONSE_SAMPLE_BYTES: u64 = 32;
 
-/// What a step of one series takes while it is evaluated: as input, in a window, and as output.
+/// The bytes that one step of one series takes during evaluation: as input, in a window, and as
+/// output.
 const STEP_BYTES: u64 = 64;
-/// The series of shorter subqueries are small enough to be counted afterwards.
+/// A query with at least this many steps in a subquery reserves its memory in advance. With fewer
+/// steps, a series is small enough to be counted after it was evaluated.
 const RESERVED_STEPS_MIN: usize = 100_000;
 
 /// Prometheus' warning if its `limit` left results out.
 const WARNING_TRUNCATED: &str = "results truncated due to limit";
 
-/// How a query is evaluated. After an error that may be due to its strategy, it gets a later one.
+/// How one attempt evaluates a query. If the attempt fails with an error that its strategy may have
+/// caused, the query is tried again with a more conservative strategy.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Strategy {
-    /// Whether it may read less than its text says, and be evaluated on several cores.
+    /// Whether optimizations are allowed: narrowing the selectors of joins, reading repeated
+    /// selectors once, and dividing the evaluation among cores.
     rewrites: bool,
     /// See [`ReadContext::is_serial`].
     is_serial: bool,
@@ -127,7 +132,7 @@ impl QueryEngine {
         }
     }
 
-    /// Plans a parsed query, as far as its caller may see the series.
+    /// Plans a parsed query, restricted to the series that its caller may see.
     fn plan(
         &self,
         expr: Expr,
@@ -141,7 +146,8 @@ impl QueryEngine {
         Ok(plan)
     }
 
-    /// Evaluates a query from the samples. See [`ReadContext::sources`] for `sources`.
+    /// Evaluates a query from stored samples, without the result cache. `sources` overrides the
+    /// namespaces to read unless it is empty; see [`ReadContext::sources`].
     async fn evaluate_uncached(
         &self,
         request: &QueryRequest,
@@ -158,7 +164,8 @@ impl QueryEngine {
         }
     }
 
-    /// Changes `next` if another strategy may avoid an error, or report another one.
+    /// Evaluates a query once with `strategy`. On an error, it sets `next` to another strategy if
+    /// that might avoid the error, or report it exactly as Prometheus would.
     async fn attempt(
         &self,
         request: &QueryRequest,
@@ -202,7 +209,8 @@ impl QueryEngine {
         let sites = self.fetcher.sites(ReadKind::Series, selectors, &context);
         let has_other_sites = sites.is_some();
 
-        // Other sites plan the query themselves.
+        // Other sites plan the query from its text, so their fragments would not match narrowed
+        // ones.
         if strategy.rewrites && !has_other_sites {
             context.reads = plan.reduce_reads();
         }
@@ -270,7 +278,8 @@ impl QueryEngine {
         Ok(output)
     }
 
-    /// Whether several cores may each hold all groups of an aggregation.
+    /// Whether the query aggregates on several cores, each of which may then hold all groups in
+    /// memory.
     fn has_repeated_groups(&self, plan: &Plan) -> bool {
         let has_cores = self.fetcher.port.peers().len() > 1 || self.fetcher.cluster.get().is_some();
         has_cores && plan.aggregates_on_cores()
@@ -301,7 +310,8 @@ impl QueryEngine {
         Ok((response, changes))
     }
 
-    /// Sets how many series are fetched, and returns how many are shown.
+    /// Sets the limit on fetched series in `context`, and returns the limit on series in the
+    /// response.
     fn limit_series(
         &self,
         request: &QueryRequest,
@@ -325,8 +335,8 @@ impl QueryEngine {
         shown_max
     }
 
-    /// Results are counted after each series. That is too late for a subquery with millions of
-    /// steps, so the work on one of its series is reserved in advance.
+    /// Reserves the memory for evaluating one series of a query with very many steps. Memory is
+    /// normally counted after each series, which is too late for a subquery with millions of steps.
     fn reserve_steps(
         &self,
         plan: &Plan,
@@ -376,7 +386,8 @@ impl QueryEngine {
                         operations.note(|| done);
                     }
                     self.shared.storage.memory.admit_query()?;
-                    // The parts become results one after the other.
+                    // The partial results are counted already, and are freed as they turn into
+                    // intermediate results. So only the excess is added.
                     held.grow_to(evaluation.held_bytes().saturating_sub(parts_bytes))?;
 
                     let jobs = pool.take_jobs();
@@ -404,8 +415,9 @@ impl QueryEngine {
         Cores { node: &self.node, port: &self.fetcher.port, owner: context.memory.owner() }
     }
 
-    /// Applies a tenant's limit on length to what each selector reads beyond `exempt_ms`. The usual
-    /// lookback does not count.
+    /// Applies a tenant's limit on query length to the time that each selector reads beyond
+    /// `exempt_ms`, such as the range of `rate(x[30d])`. Lengths up to the usual lookback always
+    /// pass.
     fn check_length(
         &self,
         plan: &Plan,
@@ -434,7 +446,8 @@ impl QueryEngine {
     }
 }
 
-/// Whether an error outside of the evaluation may be that of a limit on memory or samples.
+/// Whether an error may come from a limit on memory or samples. For errors from outside the PromQL
+/// evaluation only, where `Execution` has no other cause.
 const fn may_be_of_size(error: &CoordinatorError) -> bool {
     matches!(
         error,
@@ -443,7 +456,8 @@ const fn may_be_of_size(error: &CoordinatorError) -> bool {
     )
 }
 
-/// What another site needs, besides the query itself, to plan it as this one has.
+/// The request by which another site plans a query as this site has. The caller fills in the
+/// query's text.
 fn for_other_sites(
     fetch: &FetchOptions,
     params: QueryParams,

@@ -39,28 +39,32 @@ use std::sync::Arc;
 
 /// A request about series, which can be restricted to some shards.
 pub(crate) trait Sharded: ToOwner + ReadRpc {
-    /// The periods that a digest read has to cover; `None` if the samples of second replicas are
-    /// merged whatever their journals say.
+    /// The periods for which the primary compares journals with its second replicas, to learn
+    /// whether it lacks samples (a *digest read*). `None` if their samples must be merged in any
+    /// case.
     fn digest_periods(&self) -> Option<Vec<Period>> {
         Some(self.to_raw().periods())
     }
 
-    /// Whether it computes windows. That takes all their inputs, wherever they are.
+    /// Whether the request computes downsampling windows. It then needs all input samples, both
+    /// from the storage nodes and from the aggregator tier.
     fn is_for_windows(&self) -> bool {
         false
     }
 
-    /// Whether it is a piece of an export, which is often far over its limits and is then divided.
+    /// Whether the request reads a piece of an export. A piece is often far over its limits, and is
+    /// then divided and read again.
     fn is_piece(&self) -> bool {
         false
     }
 
-    /// Whether the response of one core makes those of the others useless for a piece.
+    /// Whether this response of one core shows that an export's piece has failed or is too large,
+    /// so that the other responses are useless.
     fn rejects_piece(&self, _: &Self::Response) -> bool {
         false
     }
 
-    /// The responses of those cores of `node` that need not be asked.
+    /// The responses that are known without asking the core, because it has no matching series.
     fn known_responses(
         &self,
         _node: &DbNode,
@@ -69,7 +73,8 @@ pub(crate) trait Sharded: ToOwner + ReadRpc {
         BTreeMap::new()
     }
 
-    /// Returns the responses of at least one core, in order.
+    /// Sends each core its request, and returns the responses in the same order. `requests` must
+    /// not be empty.
     async fn send_to_cores(
         requests: Vec<(CoreId, Self)>,
         reader: &Reader,
@@ -178,7 +183,8 @@ sharded!(
     }
 );
 
-/// Any other replica would have the same result, so the primary has not failed.
+/// Turns the primary's error that its response is too large into an error of the query. Any other
+/// replica would have the same result, so trying another would not help.
 fn oversized_as_query_error(error: ReadError, primary: &str) -> ReadError {
     match error {
         ReadError::Node { node, why, cause: Cause::TooLarge } if *node == *primary => {
@@ -191,8 +197,8 @@ fn oversized_as_query_error(error: ReadError, primary: &str) -> ReadError {
     }
 }
 
-/// The hashes that are in both sets, which may divide them by different numbers. It is fastest if
-/// `few` has few shards.
+/// The series hashes that are in both sets. The sets may have different shard counts; the result's
+/// count is their least common multiple. It is fastest if `few` contains few shards.
 fn intersection(few: &ShardSet, other: &ShardSet) -> ShardSet {
     let is_common = |of: &u32| of.is_multiple_of(other.of());
     let of = (1..=other.of()).map(|times| times * few.of()).find(is_common).unwrap_or_default();
@@ -217,7 +223,8 @@ pub(crate) struct Reader {
     pub layout: Option<Rc<Layout>>,
     /// Set for an instant query that is expected to read few samples.
     pub small: Option<Rc<SmallRead>>,
-    /// `None` for the requests of peers, which arrive one by one.
+    /// Batches the requests of concurrent fragments. `None` for the requests of peers, which arrive
+    /// one by one.
     pub outbox: Option<Rc<FragmentOutbox>>,
 }
 
@@ -280,7 +287,8 @@ impl Reader {
         self.check_storage::<R>(node, results?)
     }
 
-    /// Fails a node that cannot read its disk or the bucket, if other replicas may be able to.
+    /// Turns a core's disk or bucket error into a failure of its node, so that the read is retried
+    /// on other replicas. Without replication, the results are returned unchanged.
     fn check_storage<R: ToOwner>(
         &self,
         node: &Arc<str>,
@@ -300,8 +308,8 @@ impl Reader {
     }
 
     /// Serves a request from this node's own data, once it has applied the deletions that the
-    /// `second` replicas know. The results of searches are united, so a replica that has missed a
-    /// deletion would otherwise bring its series back.
+    /// `second` replicas know. A search returns the union of its replicas' results, so a replica
+    /// that has missed a deletion would otherwise bring its series back.
     pub(crate) async fn read_after_deletions<R: ToOwner>(
         &self,
         second: &[Arc<str>],
@@ -343,7 +351,8 @@ impl Reader {
         series_max: Vec<u64>,
         limits: &RequestLimits,
     ) -> Result<NodeResults<R::Response>, ReadError> {
-        // A standalone node's cores report their changes with their responses.
+        // Read the change counters here, unless this is a standalone node and the counters of all
+        // series are wanted. Its cores report those with their responses.
         let tenant = limits.exclusive_tenant();
         let has_changes =
             tenant.is_some() || !limits.metrics.is_empty() || self.planned().is_some();
@@ -370,8 +379,8 @@ impl Reader {
                 let (mut series, to_merge) = digests.await?;
                 series.append(&mut other_side);
 
-                // Second replicas send their samples without a limit, so the size of a piece is
-                // checked with this node's first.
+                // Second replicas send their samples without a limit. So first check on this node's
+                // own samples that an export's piece is not too large.
                 if request.is_piece() && !to_merge.is_empty() {
                     let own =
                         Box::pin(self.read_cores(&request, &series_max, limits, None)).await?;
@@ -393,8 +402,9 @@ impl Reader {
         Ok(NodeResults { node: None, responses, changes })
     }
 
-    /// The samples that the other side has for a read, if this side may lack some of them: the tier
-    /// gets none before a rule needs them, and storage no dropped ones while there is a tier.
+    /// Reads the samples of the other side (the storage nodes or the aggregator tier), if this side
+    /// may lack some. The tier gets no samples of a series until a rule needs them. While there is
+    /// a tier, the storage nodes get no samples that rules drop after aggregating them.
     pub(crate) async fn read_other_side(
         &self,
         raw: ReadRaw,
@@ -446,8 +456,9 @@ impl Reader {
         Ok(self.port.peers().map(of_core).map(|one| one.expect("each core responds")).collect())
     }
 
-    /// Returns the deletions of the second replicas that have no more samples than this one, and
-    /// the other replicas. Adds the last changes that the former know.
+    /// Compares journals with each `second` replica, to learn whether it has samples that this node
+    /// lacks. Returns the deletions of the replicas that have none, and the ids of the replicas
+    /// whose samples must be merged. The change counters of the first group are added to `changes`.
     async fn read_digests<R: Sharded>(
         &self,
         (cluster, layout): (&Cluster, &Layout),
@@ -482,7 +493,8 @@ impl Reader {
         Ok((series, to_merge))
     }
 
-    /// Adds the samples of second replicas to `series`, and the last changes that they know.
+    /// Reads the raw samples of the replicas `to_merge`, and returns them together with `series`.
+    /// Their change counters are added to `changes`.
     async fn read_second(
         &self,
         to_merge: BTreeSet<Arc<str>>,
@@ -501,8 +513,9 @@ impl Reader {
         Ok(SecondReplica::new(series, self.shared.storage.shards))
     }
 
-    /// Decides whose fault an error of a second replica is. One that is at its memory limit rejects
-    /// any read, so the read does without it. Otherwise the read itself is too large.
+    /// Classifies an error of the second replica `node`. If the replica is at its memory limit, it
+    /// rejects every read: it counts as failed, and the read is retried without it. Any other error
+    /// fails the read itself.
     fn of_second(&self, node: Option<&Arc<str>>, error: FetchError) -> ReadError {
         match (node, error) {
             (Some(node), FetchError::Memory(why))
@@ -535,7 +548,7 @@ impl Reader {
         Ok(result)
     }
 
-    /// The last changes of settled samples that one node knows.
+    /// The change counters of `node`, by which the result cache validates its entries.
     async fn changes_of(
         &self,
         node: &Arc<str>,
@@ -549,7 +562,8 @@ impl Reader {
         }
     }
 
-    /// As [`Self::own_changes`]. For all series it asks every core, to show that none hangs.
+    /// Like [`Self::own_changes`]. Without a tenant or metrics, it sends every core a message, so
+    /// that the response also proves that no core hangs.
     pub(crate) async fn ask_for_changes(&self, request: GetChanges) -> Result<Vec<Change>, Gone> {
         if request.tenant.is_some() || !request.metrics.is_empty() {
             return Ok(self.own_changes(request.tenant.as_deref(), &request.metrics));
@@ -557,13 +571,15 @@ impl Reader {
         Ok(Change::of_cores(self.incarnation(), self.port.call_all(Message::LastChange).await?))
     }
 
-    /// The last changes of settled samples that this node knows, of the series that a read sees.
+    /// This node's change counters for the result cache, restricted to `tenant` and `metrics` if
+    /// those are given.
     pub(crate) fn own_changes(&self, tenant: Option<&str>, metrics: &[String]) -> Vec<Change> {
         if tenant.is_none() && metrics.is_empty() {
             return Change::of_cores(self.incarnation(), self.node.last_changes());
         }
-        // Numbers that count different changes have different owners, so that they are never
-        // compared. A primary of 4205cfd does not pass the metrics on to a second replica.
+        // Counters for a tenant and counters for metrics get different owner ids, so that they are
+        // never compared with each other. Both kinds can meet in one read: a primary of release
+        // 4205cfd does not pass the metrics on to a second replica.
         let owner = self.incarnation().wrapping_sub(1 + u64::from(!metrics.is_empty()));
         Change::by_age(owner, self.node.last_changes_of(tenant, metrics))
     }

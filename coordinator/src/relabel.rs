@@ -4,7 +4,7 @@
 //! keeps the results. Label names follow Prometheus 3: any text that is not empty is valid.
 //!
 //! Always holds: while rules are applied, the labels stay within [`WORKING_BYTES_MAX`] or twice
-//! their first size. Those of a resulting series are valid.
+//! their initial size, whichever is larger. The labels of a resulting series are valid.
 
 mod draft;
 mod template;
@@ -20,12 +20,13 @@ use std::borrow::Cow;
 use std::sync::atomic::{AtomicU64, Ordering};
 use template::{Pattern, Template};
 
-/// Rules in one list.
+/// The most rules in one list.
 pub const RULES_MAX: usize = 1000;
-/// Bytes of a series' labels between two rules, and of the text that a rule reads. Each rule can
-/// multiply them.
+/// The most bytes of a series' labels between two rules, and of the text that a rule reads. Without
+/// a limit, each rule could multiply the size.
 pub const WORKING_BYTES_MAX: usize = 2 * LABEL_BLOCK_BYTES_MAX;
-/// The labels of a target or a scraped series before its rules, and their bytes.
+/// The most labels that a target or a scraped series may have before relabeling, and their most
+/// bytes.
 const RAW_LABELS_MAX: usize = 4096;
 const RAW_BYTES_MAX: usize = 1 << 20;
 
@@ -107,7 +108,7 @@ pub enum RelabelError {
 /// What one rule has done to a series.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// It has set these labels; an empty value stands for a removed label.
+    /// The rule has set these labels. An empty value stands for a removed label.
     Set(Vec<(String, String)>),
     Dropped,
 }
@@ -145,8 +146,9 @@ enum Action {
     Uppercase,
 }
 
-/// Labels that are not stored as they are, so that the limits of a series do not apply to them.
-/// The names must be distinct. Labels without a value are left out.
+/// Builds the labels of a target, or of a scraped series before relabeling. They are not stored as
+/// they are, so the limits of a series do not apply. The names must be distinct. Labels with an
+/// empty value are left out.
 pub fn raw_labels<'a>(
     pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
 ) -> Result<Labels, RelabelError> {
@@ -200,7 +202,7 @@ impl Rules {
         Ok(())
     }
 
-    /// A number that only clones of these rules have, on any core of the process.
+    /// An id that is unique in the process for this list of rules. Clones have the same id.
     pub(crate) const fn id(&self) -> u64 {
         self.id
     }
@@ -232,20 +234,22 @@ impl Rules {
             draft.set(name.into(), value.into())?;
         }
 
-        // All metrics of a target would become one series.
+        // Without a name, all metrics of a target would merge into one series.
         if draft.get(METRIC_NAME).is_empty() && labels.get(METRIC_NAME).is_some() {
             return Err(RelabelError::NameRemoved);
         }
         Ok(Some(draft.finish()?))
     }
 
-    /// Applies the rules to a target, whose result has [`raw_labels`]. `None` if it is dropped.
+    /// Applies the rules to the labels of a scrape target. The result has only the limits of
+    /// [`raw_labels`]. `None` if the target is dropped.
     pub fn apply_to_target(&self, labels: &Labels) -> Result<Option<Labels>, RelabelError> {
         self.draft_of(labels)?.as_ref().map(Draft::to_raw).transpose()
     }
 
-    /// Whether the rules drop all targets of a group, which is much cheaper than applying them to
-    /// each. `shared` gives the value of a label if all targets have the same one.
+    /// Whether the rules certainly drop all targets of a group. This check is much cheaper than
+    /// applying the rules to each target. `shared` returns a label's value if all targets have the
+    /// same value.
     pub fn drops_all<'a>(&self, shared: impl Fn(&str) -> Option<&'a str>) -> bool {
         let budget = Budget::default();
         for (at, Rule { config, action, pattern }) in self.rules.iter().enumerate() {
@@ -274,7 +278,8 @@ impl Rules {
         false
     }
 
-    /// The labels of a target after each rule; `None` from the one that drops it.
+    /// The labels of a target after each rule. The items are `None` from the rule that drops it
+    /// onward.
     pub fn steps<'a>(
         &'a self,
         labels: &'a Labels,
@@ -455,12 +460,13 @@ const fn within_limit(bytes: usize) -> Result<usize, RelabelError> {
     if bytes > WORKING_BYTES_MAX { Err(RelabelError::TooLarge) } else { Ok(bytes) }
 }
 
-/// Go maps each character to one other, whereas Rust makes two of `İ`.
+/// Lowercases as Go does: always to one character. Rust would turn `İ` into two.
 fn to_lower(c: char) -> char {
     c.to_lowercase().next().unwrap_or(c)
 }
 
-/// Go maps each character to one other: `ß` stays, and Greek letters keep their iota subscript.
+/// Uppercases as Go does: always to one character. So `ß` stays, and Greek letters keep their iota
+/// subscript.
 fn to_upper(c: char) -> char {
     let shifted = |by: u32| char::from_u32(u32::from(c) + by).unwrap_or(c);
     let mut upper = c.to_uppercase();

@@ -28,7 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a site that does not evaluate fragments is not asked to.
+/// After a site has declined to evaluate fragments, it is asked only for raw series for this long.
 const RAW_ONLY_FOR: Duration = Duration::from_secs(60);
 
 /// What happens to a read if a remote fails.
@@ -63,7 +63,7 @@ pub struct Filters {
 /// The series that one site is responsible for: those with one of these values of a label.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owns {
-    /// The same for all remotes.
+    /// The label's name, which is the same for all remotes.
     pub label: String,
     /// At least one. No two remotes have the same value.
     pub values: Vec<String>,
@@ -133,7 +133,8 @@ impl Remote {
 pub struct Remotes {
     pub remotes: Vec<Remote>,
     pub filters: Filters,
-    /// The metrics that the rules of this site write. They are read here whoever owns their labels.
+    /// The metrics that this site's rules write. Their series are read from this site even if their
+    /// labels say that a remote owns them.
     pub rule_metrics: RefCell<Arc<RuleMetrics>>,
 }
 

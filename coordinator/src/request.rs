@@ -41,20 +41,21 @@ pub struct QueryRequest {
 pub struct FetchOptions {
     /// Only these namespaces; if empty, those that suit the range.
     pub storage: Vec<StorageRestriction>,
-    /// The namespaces are to suit a range from this time on, too (milliseconds since the epoch).
+    /// If set, the namespaces are chosen as if the range began no later than this time, in
+    /// milliseconds since the epoch. It comes from `M3-Related-Queries`.
     pub related_from_ms: Option<i64>,
     pub timeout: Duration,
     /// How long a sample stays valid for its series, in milliseconds.
     pub lookback_ms: Option<i64>,
     /// The client, whose tenant restriction applies to every selector.
     pub caller: Caller,
-    /// Series; 0 is no limit.
+    /// The most series that a fetch may match; 0 is no limit.
     pub series_max: Option<u64>,
-    /// Index documents: series times blocks; 0 is no limit.
+    /// The most index documents (series times blocks) that a fetch may match; 0 is no limit.
     pub docs_max: Option<u64>,
-    /// A search for names, values or series returns only the first so many.
+    /// The most results that a search for names, values or series returns.
     pub results_max: Option<u64>,
-    /// Length of time in milliseconds; 0 is no limit.
+    /// The longest time range that a fetch may cover, in milliseconds; 0 is no limit.
     pub range_max_ms: Option<i64>,
     /// Whether a fetch over its limits is rejected rather than truncated with a warning.
     pub require_exhaustive: Option<bool>,
@@ -64,12 +65,14 @@ pub struct FetchOptions {
     pub read_level: Option<ReadLevel>,
     /// Whether the node reads its own data for itself. The global query limits do not apply then.
     pub is_own: bool,
-    /// Whether the node checks what it has stored. That is no use of a metric.
+    /// Whether the node itself reads to check what it has stored. Such a read does not count in the
+    /// usage statistics of metrics.
     pub is_check: bool,
     /// Whether other sites are asked too. A request from another site never fans out.
     pub fans_out: bool,
-    /// Whether an aggregated sample counts only at its own time, a site that lacks the namespace
-    /// has no series, and the series of a search may be in any order.
+    /// Whether the read is for Graphite. Then a downsampled sample is valid only at its own time, a
+    /// site that lacks the namespace returns no series instead of an error, and a search may return
+    /// series in any order.
     pub is_for_graphite: bool,
     /// Whether the query is that of a recording or alerting rule. It has Prometheus' dialect and no
     /// PromQL annotations, so that [`Notes::missing`] applies.
@@ -115,9 +118,9 @@ pub struct QueryCost {
     pub samples_held_max: u64,
     /// The end (ms) of the fetched range; `None` if the query needs no samples.
     pub fetched_until_ms: Option<i64>,
-    /// The changes of settled samples that the result includes.
+    /// For the result cache: the storage's change counters when the result was read.
     pub changes: Changes,
-    /// The metrics that those changes are of; empty for all.
+    /// The metrics whose changes `changes` counts; empty for all metrics.
     pub metrics: Vec<String>,
     /// What the result was read from.
     pub origin: Origin,
@@ -132,7 +135,8 @@ pub struct Notes {
     pub warnings: Vec<String>,
     /// Prometheus' `infos`.
     pub infos: Vec<String>,
-    /// For a rule, which gets no annotations: that its query takes deltas for totals.
+    /// For a rule, which gets no other annotations: the warning that its query treats deltas as a
+    /// counter's running totals.
     pub delta_warning: Option<String>,
     /// The limits that left something out.
     pub limited: Vec<Limited>,
@@ -249,7 +253,7 @@ pub struct SearchRequest {
     pub fetch: FetchOptions,
 }
 
-/// Selectors; the search covers their union. None: all series.
+/// The selectors of a search, which covers their union. An empty list selects all series.
 #[derive(Clone, Debug)]
 pub enum Selectors {
     /// In PromQL.

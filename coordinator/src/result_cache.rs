@@ -1,11 +1,12 @@
-//! The cache of range query results, so that a refreshing dashboard waits for its new steps only.
+//! The cache of range query results, so that a refreshing dashboard waits only for its new steps.
 //!
-//! A step depends on the samples up to its time. So steps that lie some minutes back are *settled*.
-//! Writing or deleting a sample there counts as a *change*, which invalidates the earlier results
-//! that read its tenant and metric, from about its time on.
+//! A step depends only on the samples up to its time. So a step older than [`CACHEABLE_AFTER`]
+//! rarely changes, and may be cached. Writing or deleting a sample of that age is a *change*.
+//! Storage counts changes, and a cached result records the counters. When a counter has moved, the
+//! results that read that tenant and metric are invalid from about the changed sample's time on.
 //!
-//! All cores share the cache, because a browser's requests reach any of them. The lock is held to
-//! look a result up, never to read or to change it.
+//! All cores share the cache, because a browser's requests reach any of them. The lock is held only
+//! to find, add or remove a result, never while its samples are read or changed.
 
 use m3_dbnode::catalog::Source;
 use m3_dbnode::changes::AGES;
@@ -21,21 +22,24 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 #[cfg(test)]
 mod tests;
 
-/// How far back a step must lie to be settled. Older samples count as changes when they arrive.
-/// VictoriaMetrics uses the same offset.
+/// How old a step must be to be cached. Writing a sample older than this counts as a change.
+/// `VictoriaMetrics` uses the same offset.
 pub const CACHEABLE_AFTER: Span = Span::from_s(300);
 
-/// Bytes of a series beside its labels and samples, and of an entry, estimated.
+/// The estimated bytes of a series besides its labels and samples, and of a cache entry besides its
+/// series.
 const OVERHEAD_BYTES: u64 = 128;
-/// A single result may take this fraction of the cache: one in so many.
+/// A single result may take at most the cache's size divided by this number.
 const LARGEST_PART: u64 = 4;
 /// The most cached results, however small they are.
 const ENTRIES_MAX: usize = 4096;
-/// Finding the least recently used results visits all. So one in so many is evicted at once.
+/// Finding the least recently used results visits all entries. So the number of candidates divided
+/// by this is evicted at once.
 const EVICTED_PART: usize = 64;
 
-/// Added to an owner, it gives the owner of those of its changes that are beyond the next of
-/// [`AGES`]. To a node of 4205cfd that is just one more owner.
+/// Derives the owner ids of the counters for older changes: `owner + OLDER` counts the changes
+/// beyond the first of [`AGES`], `owner + 2 * OLDER` those beyond the second, and so on. A node of
+/// release 4205cfd just treats them as further owners.
 const OLDER: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// The cache key: range queries with the same key have results that can be joined.
@@ -45,19 +49,21 @@ pub struct Key {
     pub text: String,
     /// Milliseconds between steps.
     pub step_ms: i64,
-    /// Where the steps lie between their multiples.
+    /// The time of any step modulo `step_ms`. Only results with the same phase have steps in
+    /// common.
     pub phase_ms: i64,
-    /// How many steps there are. Panels that show the same over another time have another entry.
+    /// The length of the range in steps. Panels with the same query and different lengths get
+    /// separate entries.
     pub steps: i64,
     /// The client, since others may see other series.
     pub caller: Caller,
-    /// How the samples are fetched.
+    /// The fetch options as text, without the caller and the timeout.
     pub fetch: String,
     /// The epoch of the placement. The changes of a shard's former replicas are not tracked.
     pub epoch: i64,
 }
 
-/// The settled steps of a cached result.
+/// The steps of a range query's result that were old enough to be cached.
 #[derive(Clone, Debug, Default)]
 pub struct CachedResult {
     /// The first step.
@@ -70,11 +76,11 @@ pub struct CachedResult {
     pub infos: Vec<String>,
     /// What the first fetch cost.
     pub fetched: Option<FetchStats>,
-    /// The changes that the result includes.
+    /// The storage's change counters when the result was read.
     pub changes: Changes,
-    /// The time that was settled before they were read.
+    /// The latest time that was old enough to be cached, just before `changes` were read.
     pub settled_ms: i64,
-    /// The metrics that those changes are of; empty for all.
+    /// The metrics whose changes `changes` counts; empty for all metrics.
     pub metrics: Vec<String>,
     pub origin: Origin,
 }
@@ -86,7 +92,8 @@ pub struct Origin {
     pub sources: Vec<Vec<Source>>,
     /// Whether a core has read raw samples from before their [`Source::from_ms`].
     pub reads_all_raw: bool,
-    /// An upper bound for the part of a limit that its series take. At 1 a result is truncated.
+    /// An upper bound for the result's series as a fraction of the fetch limit. From 1 on, the
+    /// result may be truncated.
     pub limit_share: f64,
 }
 
@@ -100,36 +107,41 @@ impl Origin {
             && pairs.all(|(own, other)| own.iter().map(role).eq(other.iter().map(role)))
     }
 
-    /// Includes the origin of earlier steps. In the worst case, they have other series.
+    /// Merges in the origin of a result's earlier steps. The fractions of the limit are added,
+    /// since in the worst case the two parts have no series in common.
     pub fn include(&mut self, earlier: &Self) {
         self.reads_all_raw |= earlier.reads_all_raw;
         self.limit_share += earlier.limit_share;
     }
 
-    /// The last step that stays the same, if samples up to `settled_ms` do.
+    /// The latest step that cannot change any more, provided that the samples up to the given time
+    /// do not.
     #[must_use]
     pub fn stable_until_ms(&self, settled_ms: i64) -> i64 {
         let sources = || self.sources.iter().flatten();
-        // Aggregated samples will replace the newest raw ones.
+        // Where a namespace serves only the newest part of the range, its raw samples will later be
+        // replaced by aggregated ones.
         let raw_from = sources().map(|source| source.from_ms).filter(|ms| *ms > i64::MIN);
         let until_ms = raw_from.fold(settled_ms, i64::min);
 
-        // A step can depend on the windows that follow it.
+        // A step over downsampled data can depend on the downsampling windows just after it.
         let resolution_ms = sources().map(|source| source.resolution_ms).max().unwrap_or(0);
         until_ms.saturating_sub(resolution_ms.saturating_mul(VALID_FOR))
     }
 }
 
-/// The number of the last change of settled samples that an owner of data knew.
+/// One change counter of the storage. It grows when samples old enough to be cached are written or
+/// deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// The core, in one incarnation of its node.
+    /// Identifies the counter: usually one core, in one run of its node.
     pub owner: u64,
     pub number: u64,
 }
 
 impl Change {
-    /// The changes of any age, and those beyond each of [`AGES`].
+    /// The counters of one `owner`: that of all changes, followed by those of the changes older
+    /// than each of [`AGES`].
     #[must_use]
     pub fn by_age(owner: u64, numbers: [u64; AGES.len() + 1]) -> Vec<Self> {
         let owners = (0..).map(|age| owner.wrapping_add(OLDER.wrapping_mul(age)));
@@ -144,13 +156,14 @@ impl Change {
     }
 }
 
-/// The last change that each owner had seen when it responded, sorted by owner. A result is valid
-/// as long as these stay the same.
+/// The change counters that a result was read at, sorted by owner. The result is valid as long as
+/// they stay the same.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes(Vec<Change>);
 
 impl Changes {
-    /// Adds the changes from responses. Of several responses of one owner the earliest counts.
+    /// Adds the counters from responses. If one owner has responded several times, its lowest
+    /// number is kept, since part of the result is that old.
     pub fn note(&mut self, of_owners: impl IntoIterator<Item = Change>) {
         for change in of_owners {
             match self.0.binary_search_by_key(&change.owner, |known| known.owner) {
@@ -176,7 +189,8 @@ impl Changes {
         self.0.iter().any(|one| other.number(one.owner).is_some_and(|before| one.number > before))
     }
 
-    /// The greatest age at which a sample may have changed since `earlier`; `None` for any.
+    /// The smallest of [`AGES`] such that only younger samples have changed since `earlier`. `None`
+    /// if samples of any age may have changed.
     fn age_since(&self, earlier: &Self) -> Option<Span> {
         if !self.0.iter().map(|one| one.owner).eq(earlier.0.iter().map(|one| one.owner)) {
             return None;
@@ -198,37 +212,39 @@ impl Changes {
 struct Entry {
     kept: Arc<CachedResult>,
     bytes: u64,
-    /// When it was used last.
-    turn: u64,
+    /// The value of `Entries::tick` when this entry was last used.
+    tick: u64,
 }
 
 #[derive(Default)]
 struct Entries {
     by_key: HashMap<Key, Entry>,
     bytes: u64,
-    turn: u64,
+    /// A logical clock that advances with every lookup and every insertion.
+    tick: u64,
 }
 
 impl Entries {
-    /// The turns of the least recently used results, ascending. Tenants that have less than an
-    /// equal part of what is used up, be it bytes or entries, keep theirs.
-    fn turns_to_evict(&self, bytes_max: u64) -> Vec<u64> {
+    /// Chooses entries to evict, and returns their ticks in ascending order. They are the least
+    /// recently used entries of the tenants that use at least the average. Use is measured in bytes
+    /// if the cache exceeds `bytes_max`, and otherwise in entries.
+    fn ticks_to_evict(&self, bytes_max: u64) -> Vec<u64> {
         let mut by_tenant = hashbrown::HashMap::<_, (u64, Vec<u64>)>::new();
         for (key, entry) in &self.by_key {
-            let (used, turns) = by_tenant.entry(&key.caller.tenants).or_default();
+            let (used, ticks) = by_tenant.entry(&key.caller.tenants).or_default();
             *used += if self.bytes > bytes_max { entry.bytes } else { 1 };
-            turns.push(entry.turn);
+            ticks.push(entry.tick);
         }
 
         let part = by_tenant.values().map(|(used, _)| used).sum::<u64>() / by_tenant.len() as u64;
         let large = by_tenant.into_values().filter(|(used, _)| *used >= part);
-        let mut turns = Vec::from_iter(large.flat_map(|(_, turns)| turns));
+        let mut ticks = Vec::from_iter(large.flat_map(|(_, ticks)| ticks));
 
-        let last = turns.len() / EVICTED_PART;
-        turns.select_nth_unstable(last);
-        turns.truncate(last + 1);
-        turns.sort_unstable();
-        turns
+        let last = ticks.len() / EVICTED_PART;
+        ticks.select_nth_unstable(last);
+        ticks.truncate(last + 1);
+        ticks.sort_unstable();
+        ticks
     }
 }
 
@@ -266,8 +282,8 @@ impl ResultCache {
         Self { bytes_max, result_bytes_max: bytes_max / LARGEST_PART, ..Self::default() }
     }
 
-    /// The default cache of a node with this memory limit. Its largest result does not grow with
-    /// it, since a result is copied without a pause.
+    /// The default cache for a node with this memory `limit`. The largest single result does not
+    /// grow with the limit, since a result is copied without yielding.
     #[must_use]
     pub fn for_memory(limit: u64) -> Self {
         let smallest = Self::new(Share::QueryCache.of(0));
@@ -291,17 +307,17 @@ impl ResultCache {
         CacheStats { bytes, found: self.found.load(SeqCst), missed: self.missed.load(SeqCst) }
     }
 
-    /// The cached steps from `start_ms` on. They are valid if their owners have had no changes
-    /// since.
+    /// The cached result for `key`, if it includes `start_ms`. The caller must check that it is
+    /// still valid, with [`CachedResult::valid_until`].
     #[must_use]
     pub fn find(&self, key: &Key, start_ms: i64) -> Option<Arc<CachedResult>> {
         let mut entries = self.lock();
-        entries.turn += 1;
-        let turn = entries.turn;
+        entries.tick += 1;
+        let tick = entries.tick;
         let is_good =
             |entry: &&mut Entry| (entry.kept.start_ms..=entry.kept.end_ms).contains(&start_ms);
         entries.by_key.get_mut(key).filter(is_good).map(|entry| {
-            entry.turn = turn;
+            entry.tick = tick;
             Arc::clone(&entry.kept)
         })
     }
@@ -318,7 +334,8 @@ impl ResultCache {
         bytes_of(series) <= self.result_bytes_max
     }
 
-    /// Removes a result that includes exactly `changes`, to extend it.
+    /// Removes the result for `key` and returns it, so that the caller can extend it. `None` unless
+    /// it was read at exactly these `changes`.
     #[must_use]
     pub fn take(&self, key: &Key, changes: &Changes) -> Option<CachedResult> {
         let mut entries = self.lock();
@@ -344,18 +361,18 @@ impl ResultCache {
             return;
         }
 
-        entries.turn += 1;
-        let entry = Entry { kept: Arc::new(kept), bytes, turn: entries.turn };
+        entries.tick += 1;
+        let entry = Entry { kept: Arc::new(kept), bytes, tick: entries.tick };
         entries.bytes += bytes;
         let before = entries.by_key.insert(key, entry);
         entries.bytes -= before.as_ref().map_or(0, |entry| entry.bytes);
 
         let mut gone = Vec::from_iter(before);
         while entries.bytes > self.bytes_max || entries.by_key.len() > ENTRIES_MAX {
-            let evicted = entries.turns_to_evict(self.bytes_max);
+            let evicted = entries.ticks_to_evict(self.bytes_max);
             let Entries { by_key, bytes, .. } = &mut *entries;
             for (_, entry) in
-                by_key.extract_if(|_, entry| evicted.binary_search(&entry.turn).is_ok())
+                by_key.extract_if(|_, entry| evicted.binary_search(&entry.tick).is_ok())
             {
                 *bytes -= entry.bytes;
                 gone.push(entry);
@@ -367,7 +384,8 @@ impl ResultCache {
             );
         }
 
-        // Freeing them takes longer than all else here.
+        // Unlock before the evicted results are freed, which takes longer than everything else
+        // here.
         drop(entries);
     }
 
@@ -381,13 +399,14 @@ impl ResultCache {
 
         // In an order that does not depend on the hasher, for the simulator.
         let mut gone = Vec::from_iter(gone.into_values());
-        gone.sort_unstable_by_key(|entry| entry.turn);
+        gone.sort_unstable_by_key(|entry| entry.tick);
         let results = gone.into_iter().filter_map(|entry| Arc::into_inner(entry.kept));
         slices::drop_all(results.flat_map(|result| result.series)).await;
     }
 
     fn lock(&self) -> MutexGuard<'_, Entries> {
-        // Nothing in here panics half-way.
+        // No code panics between two related updates, so a poisoned lock still guards valid
+        // entries.
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -440,7 +459,10 @@ fn within<T>(samples: &[(i64, T)], start_ms: i64, end_ms: i64) -> &[(i64, T)] {
 }
 
 impl CachedResult {
-    /// The time up to which it is valid if its owners now have these `changes`.
+    /// The time up to which this result is still valid, given the storage's current `changes`. For
+    /// example, if only samples less than 20 minutes old have changed, it is valid until 20 minutes
+    /// before the latest time that was cacheable when it was read. `None` if no part is known to be
+    /// valid.
     #[must_use]
     pub fn valid_until(&self, changes: &Changes) -> Option<i64> {
         if *changes == self.changes {
@@ -450,8 +472,8 @@ impl CachedResult {
         Some(self.end_ms.min(self.settled_ms.saturating_sub(age.to_ms())))
     }
 
-    /// Adds the steps up to `end_ms` of `later`, and drops those before `start_ms` when they have
-    /// become many.
+    /// Appends the steps of `later` up to `end_ms`. The steps before `start_ms` are dropped once
+    /// they are more than half of the result, or if the set of series has changed.
     pub fn extend(&mut self, later: &[Series], start_ms: i64, end_ms: i64) {
         debug_assert!(
             start_ms <= self.end_ms && self.end_ms < end_ms,

@@ -1,6 +1,8 @@
-//! The current table of routes of each namespace and side, for all cores of a node.
+//! Holds the current route table of each namespace and side, for all cores of a node. A route table
+//! maps a series' fingerprint to its ordinals on the cores that store it.
 //!
-//! A core takes a table for one request at a time, so an idle core keeps no replaced table alive.
+//! A core holds a table only for the length of one request, so an idle core does not keep a
+//! replaced table in memory.
 
 mod growth;
 mod table;
@@ -18,15 +20,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use table::PLACES_MAX;
 
-/// A table starts over at this many entries for each core of the node. On a coordinator nothing
-/// else frees those of series that have ended.
+/// A table is cleared when it has this many entries for each core of the node. On a node that
+/// stores no series, nothing else frees the entries of series that have ended.
 const ENTRIES_PER_CORE_MAX: usize = 16 << 20;
-/// The number of rejected series at which a table starts over, if they are most of its entries. A
-/// client that is over the series limit may send new ones without end.
+/// A table is cleared when it has more rejected series than this, and they are most of its entries.
+/// A client that is over the series limit may send new series without end.
 pub(crate) const REJECTED_MAX: usize = 1 << 18;
-/// The memory of the entry of a series beyond the limits of its tenant.
+/// The bytes counted for the entry of a series that its tenant's limits have rejected.
 pub(crate) const REJECTED_BYTES: u64 = 64;
-/// A table starts over when the series of more than this part of its entries were evicted. That
+/// A table is cleared when more than this fraction of its entries belong to evicted series. That
 /// frees the entries of series that have ended.
 const EVICTED_PART_MAX: f64 = 0.5;
 /// A table of at most this many entries is copied without yielding, in about a millisecond.
@@ -48,7 +50,8 @@ pub struct Routes {
     pub key: Arc<FingerprintKey>,
     tables: ArcSwap<BTreeMap<TableId, Arc<RouteTable>>>,
     last_generation: AtomicU64,
-    /// How often each core of this node has evicted series of a namespace.
+    /// For each namespace and core of this node, its *round*: how often the core has evicted
+    /// series. An eviction makes the core's ordinals invalid.
     rounds: ArcSwap<BTreeMap<(NamespaceId, CoreId), u64>>,
     cores: u16,
     entries_max: usize,
@@ -75,14 +78,16 @@ impl Routes {
         }
     }
 
-    /// Has a large table start over if `memory` has no room for its copy. After a burst most of its
-    /// series have ended, and on a coordinator nothing else would free them.
+    /// Makes these routes respect the `memory` limit: a large table is cleared instead of growing
+    /// if there is no room for its copy. After a burst, most of its series have ended anyway, and
+    /// on a node that stores no series nothing else would free them.
     #[must_use]
     pub fn within(self, memory: Arc<Memory>) -> Self {
         Self { memory: Some(memory), ..self }
     }
 
-    /// The current table, for a layout with `width` replicas. It may be narrower until its copy.
+    /// The current table, for a layout with `width` replicas of each series. A large table may have
+    /// room for fewer replicas until its wider copy is finished.
     pub(crate) fn table(self: &Arc<Self>, id: TableId, width: usize) -> Arc<RouteTable> {
         let current = self.tables.load().get(&id).cloned();
         match current {
@@ -96,7 +101,7 @@ impl Routes {
                 let generation = self.last_generation.fetch_add(1, Ordering::Relaxed) + 1;
                 let new = Arc::new(RouteTable::new(generation, width.max(1)));
                 self.replace(id, old.as_ref(), &new);
-                // Another core may have been faster.
+                // Another core may have installed its own new table first.
                 self.tables.load().get(&id).cloned().unwrap_or(new)
             }
         }
@@ -107,11 +112,12 @@ impl Routes {
             || table.rejected() > REJECTED_MAX.max(table.len() * table.width() / 2)
     }
 
-    /// Replaces a table by a larger copy without yielding; `None` as in [`RouteTable::begin_copy`],
-    /// and if it starts over instead.
+    /// Replaces `table` by a larger copy, without yielding. `None` if another core is copying it,
+    /// if it cannot grow, or if it was cleared for lack of memory.
     ///
-    /// A large table needs this only if single requests fill it before [`Self::due_growth`] is
-    /// called. The work is then proportional to those requests.
+    /// A large table is normally copied in the background. It gets here only if single requests
+    /// fill it before [`Self::due_growth`] is called, and the work is then proportional to those
+    /// requests.
     pub(crate) fn grow(
         self: &Arc<Self>,
         id: TableId,
@@ -121,7 +127,8 @@ impl Routes {
         Some(slices::complete(self.claim(id, table, width)?.copy()))
     }
 
-    /// Claims the copy of a large table that is nearly full or too narrow.
+    /// If the table is large, and nearly full or too narrow for `width` replicas, reserves the job
+    /// of copying it. The caller must run the returned job.
     pub(crate) fn due_growth(self: &Arc<Self>, id: TableId, width: usize) -> Option<Growth> {
         let tables = self.tables.load();
         let table = tables.get(&id).filter(|table| table.len() > COPIED_AT_ONCE_MAX)?;
@@ -150,13 +157,13 @@ impl Routes {
         self.tables.load().values().map(|table| table.beyond_limits() * REJECTED_BYTES).sum()
     }
 
-    /// The current round of a core of this node.
+    /// The current round of a local `core`: how often it has evicted series of `namespace`.
     pub(crate) fn round(&self, namespace: NamespaceId, core: CoreId) -> u64 {
         self.rounds.load().get(&(namespace, core)).copied().unwrap_or(0)
     }
 
-    /// Begins the next round of a core of this node, which has evicted `part` of its series. A
-    /// router uses the ordinals of the old round until it is told to forget them.
+    /// Starts the next round of a local `core`, which has evicted the fraction `part` of its
+    /// series. Routers keep using the ordinals of the old round until they are told to forget them.
     pub(crate) fn note_eviction(&self, namespace: NamespaceId, core: CoreId, part: f64) {
         self.rounds.rcu(|rounds| {
             let mut rounds = BTreeMap::clone(rounds);
@@ -164,7 +171,8 @@ impl Routes {
             rounds
         });
 
-        // Series are spread by hash, so those of other nodes end at the same rate.
+        // Only local evictions are counted. Series are spread by hash, so the series of other nodes
+        // are assumed to end at the same rate.
         for (id, table) in self.tables.load().iter().filter(|(id, _)| id.namespace == namespace) {
             table.add_evicted(part / f64::from(self.cores));
             if id.is_single_core || table.evicted_part() > EVICTED_PART_MAX {
@@ -173,7 +181,7 @@ impl Routes {
         }
     }
 
-    /// Makes `new` the current table, if `old` still is.
+    /// Makes `new` the current table, unless another core has replaced `old` already.
     fn replace(&self, id: TableId, old: Option<&Arc<RouteTable>>, new: &Arc<RouteTable>) {
         debug_assert!(
             old.is_none_or(|old| old.generation <= new.generation),
@@ -188,8 +196,8 @@ impl Routes {
         });
     }
 
-    /// Frees the tables for which `is_cleared` holds. Ordinals that are reported for writes in
-    /// progress are not learned, since the next table is of another generation.
+    /// Frees the tables for which `is_cleared` returns true. The next table has a new generation,
+    /// so the ordinals that writes in progress report are ignored.
     pub(crate) fn clear(&self, is_cleared: impl Fn(TableId) -> bool) {
         self.tables.rcu(|tables| {
             let mut tables = BTreeMap::clone(tables);

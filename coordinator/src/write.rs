@@ -54,7 +54,8 @@ use tier::{Naming, RuleCache, TierSplit};
 
 /// The error of a share whose core accepts no more messages.
 const STOPPING: &str = "the node is stopping";
-/// A sample that arrives this soon after its timestamp needs no stamp.
+/// A sample that arrives within this time of its timestamp is *punctual*. It needs no stamp (an
+/// explicit time of writing), since it counts as written at its timestamp.
 const PUNCTUAL: Span = Span::from_s(60);
 
 /// The write path of one core.
@@ -69,7 +70,8 @@ pub struct Writer {
     standalone: Rc<Layout>,
     cluster: ClusterCell,
     routers: RefCell<BTreeMap<(NamespaceId, Side), Router>>,
-    /// Empty without a tier.
+    /// Which downsampling rules apply to each series, for dividing writes between storage and the
+    /// aggregator tier. Empty without a tier.
     rules: RefCell<RuleCache>,
     /// The nodes that have no series limit, each with the incarnation that has said so.
     unlimited: RefCell<BTreeMap<Arc<str>, u64>>,
@@ -131,19 +133,20 @@ impl Writer {
     /// Applies these relabeling rules to the writes of clients from now on.
     pub fn set_relabeling(&self, rules: Rules) {
         self.rewriter.start_over(Some(rules));
-        // The fingerprints depend on the rules, so the known ones would not be found again.
+        // Fingerprints depend on the rules, so the existing routes would never be found again.
         self.clear_routes();
     }
 
-    /// Pauses a write that does not fit, if memory may become free before `until`. Returns whether
-    /// it did; otherwise the write must be rejected.
+    /// Waits while a write does not fit into memory, if memory may become free before `until`.
+    /// Returns true if it waited and the caller should try again, and false if the write must be
+    /// rejected.
     pub async fn wait_for_memory(&self, until: Monotonic) -> bool {
         self.node.flusher.update_pending_release();
         self.shared.storage.memory.budget().delay_write(until).await
     }
 
-    /// Stores a batch. `recycle` gets it as soon as it is not needed, while its memory is still in
-    /// the CPU caches.
+    /// Stores a batch. `recycle` gets the batch back as soon as it is no longer needed, so that its
+    /// memory can be reused while it is still in the CPU caches.
     pub(crate) async fn write(
         self: &Rc<Self>,
         to: Destination,
@@ -171,7 +174,8 @@ impl Writer {
         mut batch: WriteBatch,
         recycle: impl FnOnce(WriteBatch),
     ) -> WriteResponse {
-        // First: the heartbeats that make replicas usable also show whether this clock is right.
+        // Wait for the quorum before reading the time: the heartbeats that make replicas usable
+        // also show whether this node's clock is right.
         let quorum = match self.cluster.get() {
             Some(cluster) => Box::pin(self.wait_for_quorum(cluster, to)).await,
             None => Ok(()),
@@ -194,7 +198,8 @@ impl Writer {
         };
 
         match quorum {
-            // Without a quorum nothing confirms the clock, and a client drops what gets a 400.
+            // Without a quorum, this node's clock may be wrong. So report the rejected samples as
+            // retryable: a client would drop them after a 400.
             Err(why) if rejected.bad.count > 0 => {
                 response.counts.unavailable.add(rejected.bad.count, why.to_string());
             }
@@ -203,8 +208,9 @@ impl Writer {
         response
     }
 
-    /// Routes a batch and dispatches it. `recycle` gets the batch as soon as it is not needed,
-    /// and with its buffer if it may have to be sent again.
+    /// Routes a batch and sends its shares to the cores, without retries. `recycle` gets the batch
+    /// back as soon as it is no longer needed. If the batch may have to be sent again, it still has
+    /// its buffer then.
     async fn write_once(
         self: &Rc<Self>,
         to: Destination,
@@ -237,13 +243,14 @@ impl Writer {
         response
     }
 
-    /// See [`Ingest::accepts_all`].
+    /// Whether validation accepts every sample of `batch`, so that no error has to name a series.
     fn accepts_all(&self, to: Destination, batch: &WriteBatch) -> bool {
         let Some(now_ns) = self.time_of(to, batch) else { return false };
         self.validator(to, now_ns).is_none_or(|validator| validator.takes_all(&batch.samples))
     }
 
-    /// See [`Ingest::route_known`].
+    /// Stamps and routes a batch that has only fingerprints. `None` if the batch has to be decoded
+    /// again with its labels, for example because a series is unknown.
     fn route_known(&self, to: Destination, batch: &mut WriteBatch) -> Option<Routed> {
         self.stamp(to, batch, self.time_of(to, batch)?);
         let mut routed = self.route(to, batch, Naming::Known)?;
@@ -299,8 +306,9 @@ impl Writer {
         Some(router)
     }
 
-    /// The time by which a batch is validated and stamped. If the clocks of a cluster are split
-    /// evenly, the samples decide between them; `None` if they are punctual by neither.
+    /// The current time for validating and stamping a batch. If the cluster's clocks form two equal
+    /// groups that disagree, it is the time of the group by which all samples are within
+    /// [`PUNCTUAL`]. `None` if neither group fits.
     fn time_of(&self, to: Destination, batch: &WriteBatch) -> Option<i64> {
         let time = self.node.cluster_time();
         let Some(tie_ns) = time.tie_ns().filter(|_| to.origin != Origin::Windows) else {
@@ -313,13 +321,15 @@ impl Writer {
         tie_ns.into_iter().find(|now_ns| samples.iter().all(|sample| is_near(sample, *now_ns)))
     }
 
-    /// Stamps late samples with the time, so that they replace earlier writes on every replica.
-    /// Aggregated values are always stamped, since they may be recomputed. On a standalone node the
-    /// order of arrival decides instead.
+    /// Gives late samples the current time as their stamp, so that on every replica they replace
+    /// earlier writes with the same timestamp (decision 0031). Downsampled values are always
+    /// stamped, since they may be recomputed. A standalone node needs no stamps: there the last
+    /// write to arrive wins.
     fn stamp(&self, to: Destination, batch: &mut WriteBatch, now_ns: i64) {
         let Some(cluster) = self.cluster.get() else { return };
 
-        // A replica has samples from before its start sent again, unless they have a stamp.
+        // Also stamp samples from before the latest start of any node. Without a stamp, that
+        // replica would ask for them to be sent again.
         let since_start = time::now().since(cluster.last_start.get());
         let age_ns = PUNCTUAL.0.min(since_start.as_nanos() as i64);
         let last_ns = if to.origin == Origin::Windows { i64::MAX } else { now_ns - age_ns };
@@ -352,8 +362,9 @@ impl Writer {
         result.rejected
     }
 
-    /// Frees the routers of namespaces that are no longer stored. Their numbers are never used
-    /// again. Hidden namespaces keep theirs, since an eviction waits for a router's writes.
+    /// Adapts the write path to a new `catalog`: takes over changed tenant limits, and frees the
+    /// routes of namespaces that are no longer stored. Hidden namespaces keep their routers, since
+    /// an eviction waits for a router's writes.
     pub(crate) fn adopt_catalog(&self, catalog: &Catalog) {
         let before = self.node.catalog();
         if before.tenants != catalog.tenants {
@@ -389,8 +400,8 @@ impl Writer {
         self.rules.borrow_mut().clear();
     }
 
-    /// Forgets the ordinals of one core's series. When all that is returned has drained, no write
-    /// of this core has any.
+    /// Forgets the ordinals of one core's series. Once all returned futures have resolved, no write
+    /// from this core uses the old ordinals any more.
     pub(crate) fn forget_ordinals(&self, request: &StaleOrdinals) -> Vec<Drained> {
         let StaleOrdinals { peer, core, namespace } = request;
         let mut routers = self.routers.borrow_mut();

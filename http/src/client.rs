@@ -78,7 +78,7 @@ pub struct Client {
     url: Url,
     proxy: Option<Proxy>,
     rotation: RefCell<Rotation>,
-    /// Each with the time when it became idle, the latest last.
+    /// The idle connections, each with the time when it became idle, the latest last.
     idle: RefCell<Vec<(Connection, Monotonic)>>,
     idle_max: usize,
     idle_time_max: Duration,
@@ -92,14 +92,15 @@ struct Connection {
 }
 
 impl Connection {
-    /// After a certificate was renewed, a server must see the new one.
+    /// Whether the connection was opened with the current TLS settings. If not, it must not be
+    /// reused: after a certificate was renewed, the server must see the new one.
     fn has_settings(&self, tls: Option<&Connector>) -> bool {
         self.tls.as_ref().zip(tls).is_none_or(|(own, current)| own.is_same(current))
     }
 }
 
 impl Proxy {
-    /// The line with its credentials; empty without any.
+    /// The `Proxy-Authorization` header line; empty without credentials.
     fn header(&self) -> String {
         let line = |value| format!("Proxy-Authorization: {value}\r\n");
         self.authorization.as_ref().map(line).unwrap_or_default()
@@ -115,7 +116,7 @@ impl fmt::Debug for Client {
 impl Client {
     #[must_use]
     pub fn new(url: Url, proxy: Option<Proxy>) -> Self {
-        // Whoever listens on a socket is on this machine.
+        // A Unix domain socket is on this machine, so no proxy applies.
         let proxy = proxy.filter(|_| url.socket().is_none());
         Self {
             url,
@@ -160,8 +161,8 @@ impl Client {
     ) -> Result<ClientResponse<'_>, ClientError> {
         if let Some(connection) = self.take_idle(tls) {
             match self.exchange(connection, self.encode(request)).await {
-                // The server may have closed the connection meanwhile, silently or with a 408. Or
-                // its last body was longer than it said.
+                // Retry on a new connection. The server may have closed the idle one, silently or
+                // with a 408, or its last response may have been longer than its declared length.
                 Err(
                     ClientError::Connection(_)
                     | ClientError::Response(ResponseError::Missing | ResponseError::NotHttp(_)),
@@ -174,7 +175,8 @@ impl Client {
         let stream = self.connect(tls, connect_timeout).await?;
         let connection = Connection { stream, tls: tls.cloned() };
         let response = self.exchange(connection, self.encode(request)).await?;
-        // Otherwise the series of a target with two addresses would alternate between two hosts.
+        // Keep using the address that worked. Otherwise the series of a target with two addresses
+        // would alternate between two hosts.
         if response.head.status < 500 {
             self.rotation.borrow_mut().keep_last();
         }
@@ -223,7 +225,8 @@ impl Client {
         Ok(stream)
     }
 
-    /// Turns a connection to `proxy` into a plain one to the server.
+    /// Has `proxy` connect `stream` to the server, by SOCKS5 or by `CONNECT`, and returns the
+    /// tunnel.
     async fn open_tunnel(
         &self,
         stream: TcpStream,
@@ -244,7 +247,8 @@ impl Client {
 
         let connection = Connection { stream: stream.clone(), tls: None };
         let mut response = self.exchange(connection, head.into_bytes()).await?;
-        // The connection is not idle, whatever the response says about its body.
+        // Reset the reader, so that dropping the response does not put the tunnel among the idle
+        // connections.
         response.reader = ResponseReader::default();
         let status = response.head.status;
         if !(200..300).contains(&status) {

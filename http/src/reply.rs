@@ -51,9 +51,9 @@ pub const EXPOSITION: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// The content type of the requests and responses of `/api/v1/fragment`.
 pub const FRAGMENTS: &str = "application/vnd.m3ring.fragments";
 
-/// Warnings that are sent in headers, one in each.
+/// The most warnings that are sent in headers, one header for each.
 const WARNING_HEADERS_MAX: usize = 16;
-/// Bytes of such a warning.
+/// The most bytes of a warning in a header.
 const WARNING_BYTES_MAX: usize = 1 << 10;
 /// Bytes of an error's text. An error quotes the invalid input, which may be a megabyte.
 const ERROR_BYTES_MAX: usize = 8 << 10;
@@ -108,7 +108,7 @@ pub struct ReplyFormat {
     timeout: Option<Duration>,
     limits: FetchLimits,
     truncate: Option<u64>,
-    /// Whether the request may come from another site.
+    /// Whether the request forbids asking other sites, as every request from another site does.
     is_local: bool,
     json: bool,
     exposition: Exposition,
@@ -164,7 +164,7 @@ impl ReplyFormat {
             response.push_header("M3-Engine", engine.name());
         }
         if self.family == Family::Graphite {
-            // Series names come from users, and must not make a browser see a page in a response.
+            // Series names come from users, so a browser must never interpret the response as HTML.
             response.push_header("X-Content-Type-Options", "nosniff");
         }
 
@@ -233,7 +233,8 @@ impl ReplyFormat {
             Reply::RemoteRead { results, notes } => {
                 let mut response = self.remote_read(results, &notes).await;
                 if self.is_local {
-                    // The request may come from another site, which passes them on.
+                    // The request may come from another site, which passes the warnings on to its
+                    // client.
                     push_warnings(&mut response, &notes);
                 }
                 response
@@ -260,7 +261,7 @@ impl ReplyFormat {
             Reply::Stream { content_type, warnings, first, rest } => {
                 let mut response = Response::with_body(200, content_type, first);
                 push_warnings(&mut response, &Notes { warnings, ..Notes::default() });
-                // Labels come from users, and must not make a browser see a page in a response.
+                // Labels come from users, so a browser must never interpret the response as HTML.
                 response.push_header("X-Content-Type-Options", "nosniff");
                 Response { rest, ..response }
             }
@@ -301,8 +302,8 @@ impl ReplyFormat {
         }
     }
 
-    /// How many of `len` results remain within `limit` and the metadata limit; adds a warning if
-    /// `limit` truncated them.
+    /// How many of `len` results remain within the parameter `limit`. Adds a warning if some are
+    /// cut.
     fn cut(&self, len: usize, notes: &mut Notes) -> usize {
         let limit = self.truncate.filter(|limit| *limit > 0);
         let Some(limit) = limit.and_then(|limit| usize::try_from(limit).ok()) else { return len };
@@ -571,7 +572,7 @@ async fn read_json(results: Vec<ReadResult>) -> String {
 
 fn health(uptime: Duration, now: Timestamp) -> Response {
     let uptime = Span(i64::try_from(uptime.as_nanos()).unwrap_or(i64::MAX));
-    // The last two are what clients of InfluxDB 2 look for before they write.
+    // `name` and `status` are what InfluxDB 2 clients check before they write.
     let body = format!(
         "{{\"uptime\":\"{uptime}\",\"now\":\"{now}\",\"name\":\"influxdb\",\"status\":\"pass\"}}\n"
     );

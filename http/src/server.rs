@@ -96,7 +96,8 @@ impl Default for ServerLimits {
 
 /// Handles requests, on the core that accepted the connection.
 pub trait Handler: 'static {
-    /// With HTTP/2, each gRPC call of OTLP comes as a request to its HTTP endpoint.
+    /// The HTTP versions that the listener accepts. With HTTP/2, each OTLP gRPC call reaches the
+    /// handler as a request to OTLP's HTTP endpoint.
     fn protocols(&self) -> Protocols {
         Protocols::Http1
     }
@@ -110,7 +111,8 @@ pub trait Handler: 'static {
         std::future::ready(Ok(()))
     }
 
-    /// Admits a body of about `bytes` that has yet to arrive. An error is the reason why not.
+    /// Decides whether a body of about `bytes` may be received. The error is the reason for
+    /// rejecting it.
     fn admit_body(&self, _request: &Request, _bytes: usize) -> Result<TransferGuard, String> {
         Ok(None)
     }
@@ -159,7 +161,7 @@ struct ServerState<H> {
 }
 
 impl<H> ServerState<H> {
-    /// Resolves when the time is up that requests get after the shutdown begins.
+    /// Resolves when `drain_timeout` has passed since the shutdown began.
     async fn drained(&self) {
         self.connections.closed().await;
         m3_io::time::sleep(self.limits.drain_timeout).await;

@@ -83,7 +83,7 @@ impl Annotations {
         self.warn(&text, pos);
     }
 
-    /// `rate` or `increase` of a metric whose name is not that of a counter.
+    /// Adds the info that `rate` or `increase` was applied to a metric not named like a counter.
     pub(crate) fn maybe_not_counter(&mut self, metric: &str, pos: Pos) {
         let text = format!(
             "metric might not be a counter, name does not end in _total/_sum/_count/_bucket: \
@@ -93,8 +93,8 @@ impl Annotations {
         self.info(&text, pos);
     }
 
-    /// A counter's start timestamp is before the previous sample, so one series mixes several
-    /// counters.
+    /// Warns that a sample's start timestamp is before the previous sample, which suggests that
+    /// several counters write to one series.
     pub(crate) fn overlapping_starts(&mut self, metric: &str, pos: Pos) {
         let text = format!(
             "sample has start time that overlaps with previous sample timestamp for metric {}",
@@ -103,7 +103,7 @@ impl Annotations {
         self.warn(&text, pos);
     }
 
-    /// Buckets that were not monotonic.
+    /// Adds the info that `histogram_quantile` had to correct buckets that were not monotonic.
     pub(crate) fn corrected(&mut self, correction: Correction, metric: &str, pos: Pos) {
         let text = format!(
             "input to histogram_quantile needed to be fixed for monotonicity (see \
@@ -211,7 +211,7 @@ impl Wire for Annotations {
     }
 }
 
-/// The end of a message about a metric, if its name is known.
+/// The suffix ` for metric name "x"` of a message; empty if `name` is empty.
 pub(crate) fn of_metric(name: &str) -> String {
     if name.is_empty() { String::new() } else { format!(" for metric name {}", quote(name)) }
 }

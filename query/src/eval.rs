@@ -1,7 +1,8 @@
 //! The last stage of a query: combines partial results into the final result.
 //!
-//! Nodes are evaluated once each, in the plan's order. The evaluation is a computation in
-//! [`slices`], and [`Evaluation::step`] runs one of them, so that the core can do other work.
+//! Nodes are evaluated once each, in the plan's order. The evaluation pauses regularly (see
+//! [`slices`]). [`Evaluation::step`] runs it until the next pause, so that the core can do other
+//! work in between.
 
 use crate::annotation::Annotations;
 use crate::error::QueryError;
@@ -37,16 +38,16 @@ pub struct Evaluation {
     description: Option<Description>,
 }
 
-/// What an evaluation has just done, and where.
+/// For tracing: the operation that an evaluation has just finished, and on how many cores it ran.
 type Description = Rc<Cell<Option<String>>>;
 
 /// The state of an evaluation.
 struct Evaluator {
     plan: Plan,
     partials: Vec<Vec<Partial>>,
-    /// Results that wait for their consumer, and how many samples each holds.
+    /// For each plan node, its result and the number of samples in it, until its consumer takes it.
     slots: Vec<Option<(Operand, u64)>>,
-    /// The samples in all slots.
+    /// The total number of samples in `slots`.
     live: Rc<Cell<u64>>,
     live_max: u64,
     context: Context,
@@ -55,9 +56,10 @@ struct Evaluator {
     pool: Rc<Pool>,
     /// Among how many cores large operations are divided.
     parts: usize,
-    /// For each node, if the query is large.
+    /// For each plan node, what its consumer needs of the result. Empty unless the query is large.
     demands: Vec<Demand>,
-    /// The nodes of subexpressions that need not be evaluated, with the results of their last ones.
+    /// The plan nodes to skip because their subexpression repeats an earlier one. The top node of
+    /// such a subexpression has a copy of the earlier result, and the nodes below it have `None`.
     repeated: BTreeMap<usize, Option<Operand>>,
     description: Option<Description>,
 }
@@ -80,13 +82,13 @@ pub struct QueryOutput {
     pub warnings: Vec<String>,
     /// Infos, at most ten.
     pub infos: Vec<String>,
-    /// Those of the warnings that are about deltas.
+    /// The entries of `warnings` that are about delta metrics.
     pub delta_warnings: Vec<String>,
-    /// Those of the infos that are about deltas.
+    /// The entries of `infos` that are about delta metrics.
     pub delta_infos: Vec<String>,
     /// The samples that each step used; empty unless counting was requested.
     pub counts: Vec<SampleCounts>,
-    /// The peak number of samples held at the root.
+    /// The peak number of samples in intermediate results on the core that ran the query.
     pub samples_held_max: u64,
 }
 
@@ -98,8 +100,9 @@ impl Evaluation {
         Self::with_pool(plan, partials, Rc::new(Pool::in_order()), false)
     }
 
-    /// Like [`Self::new`], with jobs for other cores after some steps. If the pool reorders, an
-    /// [`QueryError::Execution`] may be false or have another text.
+    /// Like [`Self::new`], but a call of [`Self::step`] may leave jobs in `pool`, which the caller
+    /// must run before the next call. If [`Pool::has_reordered`], a [`QueryError::Execution`] may
+    /// be spurious, or have another text than an evaluation in label order would give.
     #[must_use]
     pub fn with_pool(
         plan: Plan,
@@ -131,7 +134,8 @@ impl Evaluation {
         Self { work: Box::pin(evaluator.run()), live, description }
     }
 
-    /// If it is traced, the operation that the last step has finished, and where that ran.
+    /// For a traced evaluation: the operation that the last [`Self::step`] finished, and on how
+    /// many cores it ran.
     #[must_use]
     pub fn take_description(&self) -> Option<String> {
         self.description.as_ref()?.take()
@@ -235,8 +239,9 @@ impl Evaluator {
         Ok(Operand::Whole(data))
     }
 
-    /// Spares the evaluation of the subexpressions that repeat this one. With annotations they are
-    /// evaluated after all, since those name their places.
+    /// Copies the `result` of node `original` to the later subexpressions that are equal to it, and
+    /// marks those to be skipped. Does nothing once the query has annotations, because each
+    /// occurrence must then raise its own, with its own position in the query text.
     async fn copy_to_repeats(&mut self, original: usize, result: &mut Operand) {
         if !self.context.annotations.is_empty() {
             return;
@@ -259,7 +264,8 @@ impl Evaluator {
         }
     }
 
-    /// Pauses a traced evaluation, so that its caller can take the time of a node.
+    /// If the evaluation is traced, publishes the description of the finished node and pauses, so
+    /// that the caller can measure how long the node took.
     async fn describe(&self, what: impl FnOnce() -> Option<String>, is_copy: bool) {
         let Some(description) = &self.description else { return };
         let cores = self.pool.take_cores_used();

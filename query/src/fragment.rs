@@ -43,7 +43,8 @@ pub struct Fragment {
     pub selection: Selection,
     pub(crate) work: Work,
     pub(crate) options: Options,
-    /// Whether a step of an instant selector has the sum of its deltas, and not the last one.
+    /// Whether an instant selector over deltas returns the sum of each step's samples, as Graphite
+    /// needs, instead of the last sample.
     pub(crate) sums_deltas: bool,
 }
 
@@ -56,7 +57,7 @@ pub struct Selection {
     pub start_ms: i64,
     /// No sample after this time (milliseconds, inclusive) is looked at.
     pub end_ms: i64,
-    /// Whether a sample at exactly `end_ms` is omitted all the same, see
+    /// Whether a sample at exactly `end_ms` is omitted after all; see
     /// [`crate::QueryParams::closed_windows`].
     pub open_end: bool,
 }
@@ -76,8 +77,8 @@ pub(crate) struct Work {
 pub(crate) enum SeriesWork {
     /// The newest sample not older than `lookback_ms`, at each step.
     Instant { lookup: Grid, lookback_ms: i64 },
-    /// The newest sample's timestamp, in seconds. It is a result, unless `keeps_name`: then it only
-    /// tells which of several series is newest.
+    /// The newest sample's timestamp, in seconds. Without `keeps_name`, this is `timestamp()`. With
+    /// it, the series keep their names, and `info()` uses the values to find the newest series.
     Timestamp { lookup: Grid, lookback_ms: i64, keeps_name: bool },
     /// The newest sample's start timestamp, in seconds.
     Start { lookup: Grid, lookback_ms: i64 },
@@ -93,10 +94,10 @@ pub(crate) enum SeriesWork {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Aggregation {
     pub(crate) op: AggregateOp,
-    /// How many `topk` and `bottomk` keep.
+    /// The `k` of `topk` and `bottomk`: how many series they keep.
     pub(crate) k: usize,
     pub(crate) grouping: Grouping,
-    /// The position that annotations name.
+    /// The position in the query text that annotations refer to.
     pub(crate) pos: Pos,
 }
 
@@ -109,7 +110,7 @@ pub(crate) struct Options {
     pub(crate) counting: Counting,
     /// Whether nothing depends on the buckets of native histograms.
     pub(crate) only_totals: bool,
-    /// Whether results keep their names: for good, or until the root removes them.
+    /// Whether results keep their metric names, either to the end or until delayed name removal.
     pub(crate) keeps_names: bool,
     /// Whether the result depends on start timestamps.
     pub(crate) uses_starts: bool,
@@ -130,16 +131,17 @@ pub struct Partial {
 /// The data of a [`Partial`].
 #[derive(Clone, Debug)]
 pub(crate) enum Body {
-    /// One row for each series, or for each candidate of a ranking.
+    /// One row for each series; for `topk` and `bottomk`, only for series that may be in the
+    /// result.
     Rows(Vec<Row>),
     /// One row for each group, over this core's series.
     Fold(Fold),
-    /// Series with their own times.
+    /// Series with their samples' own timestamps, instead of one value per step.
     Raw(Vec<RawRow>),
 }
 
 impl Selection {
-    /// The name of the only metric that it can match.
+    /// The metric name, if a matcher requires exactly one.
     #[must_use]
     pub fn metric(&self) -> Option<&str> {
         metric_of_selector(&self.matchers)
@@ -166,7 +168,8 @@ impl Fragment {
             if lookup.count == 1 && lookup.start_ms >= self.selection.end_ms)
     }
 
-    /// The edges of its windows, if it accepts [`crate::Samples::summaries`].
+    /// Where the fragment's windows begin and end, if its function can use
+    /// [`crate::Samples::summaries`] in place of samples.
     #[must_use]
     pub fn window_edges(&self) -> Option<WindowEdges> {
         match &self.work.series {
@@ -179,7 +182,7 @@ impl Fragment {
     /// from pushed series.
     #[must_use]
     pub fn labels_used(&self) -> Option<Vec<String>> {
-        // The results of a ranking are series, with all their labels.
+        // `topk` and `bottomk` return whole series, so they need all labels.
         let fold = self.work.aggregation.as_ref().filter(|aggregation| !aggregation.is_ranked())?;
         let mut names = fold.grouping.only_labels()?.to_vec();
         // Annotations name the metric.
@@ -213,8 +216,9 @@ impl Fragment {
         }
     }
 
-    /// Whether a read omits the samples at the selection's end. A delta of that time belongs to no
-    /// later window, so for counters the evaluation decides.
+    /// Whether the read from storage omits samples at exactly `end_ms`. For counter functions it
+    /// does not, even with [`Selection::open_end`]: a delta at that time belongs to no later window
+    /// and would be lost. The evaluation then removes such samples from cumulative series only.
     #[must_use]
     pub const fn reads_open_end(&self) -> bool {
         self.selection.open_end && !self.reads_counters()
@@ -250,7 +254,7 @@ impl Fragment {
 }
 
 impl SeriesWork {
-    /// Whether the result has times of its own.
+    /// Whether the result has samples with their own timestamps, instead of one value per step.
     pub(crate) const fn is_raw(&self) -> bool {
         matches!(
             self,
@@ -267,7 +271,7 @@ impl SeriesWork {
         }
     }
 
-    /// The times of the first and the last sample that it can need (milliseconds, inclusive).
+    /// The first and last time (milliseconds, inclusive) at which a sample can affect the result.
     pub(crate) fn needs_ms(&self) -> (i64, i64) {
         let (lookup, before_ms, after_ms) = match self {
             Self::Instant { lookup, lookback_ms }
@@ -281,7 +285,7 @@ impl SeriesWork {
         (start_ms, lookup.end_ms().saturating_add(after_ms))
     }
 
-    /// How many steps the result has; none if it has times of its own.
+    /// The number of steps of the result; 0 for [`Self::Raw`], whose samples keep their timestamps.
     #[inline]
     const fn steps(&self) -> usize {
         match self {

@@ -33,7 +33,8 @@ pub fn sum_of_deltas<'a>(all: impl Iterator<Item = &'a Histogram>) -> Option<His
         one.schema != SCHEMA_CUSTOM && one.positive.is_empty() && one.negative.is_empty()
     });
 
-    // SDKs give an interval with only zeros the scale 0, which must not make the others as coarse.
+    // SDKs send a histogram that has only a zero bucket with scale 0. Give it the finest scale of
+    // the others, or the sum would be reduced to scale 0.
     let schemas = others.iter().map(|one| one.schema).filter(|schema| *schema != SCHEMA_CUSTOM);
     let schema = schemas.max();
     let bare = bare

@@ -43,9 +43,9 @@ pub struct QueryParams {
     pub samples_max: u64,
     /// The step of subqueries without one.
     pub default_step_ms: i64,
-    /// Whether windows hold their left edge too, as Prometheus 2 had it (and M3 with it);
-    /// Prometheus 3 omits it. Where an offset is in effect, what is fetched then lacks its right
-    /// edge, as M3 has it: a sample at exactly the query's end less the offsets is not seen.
+    /// Whether windows include their left edge, as in Prometheus 2 and M3; Prometheus 3 omits it.
+    /// As in M3, a selector with an offset then does not see a sample at exactly the query's end
+    /// minus that offset.
     pub closed_windows: bool,
     /// Whether metrics keep their names until the end of the query, so that label functions and
     /// aggregations still see them; Prometheus' `promql-delayed-name-removal`.
@@ -157,8 +157,9 @@ impl Plan {
         for Fragment { selection, work, .. } in &mut self.fragments {
             selection.matchers.extend_from_slice(matchers);
             work.strip.extend_from_slice(strip);
-            // A core that sends only its best samples would hide where two series of equal labels
-            // meet. The root ranks again in any case.
+            // After labels are stripped, two series may have equal labels. If each core sent only
+            // its `topk` or `bottomk` candidates, that collision could go unnoticed, so the cores
+            // send all series. The core that runs the query ranks them in any case.
             work.aggregation.take_if(|aggregation| !strip.is_empty() && aggregation.is_ranked());
         }
     }

@@ -1,17 +1,19 @@
 //! Hands parts of a computation to other cores.
 //!
-//! The computation leaves jobs in a [`Pool`] and pauses. Its caller runs them all, on any cores,
-//! before it resumes the computation. So this crate needs no runtime (decision 0070).
+//! The computation puts jobs into a [`Pool`] and pauses. The code that drives the computation runs
+//! all those jobs, on any cores, and then resumes it. So this crate needs no async runtime
+//! (decision 0070).
 
 use m3_metric::slices;
 use std::cell::{Cell, RefCell};
 use std::pin::Pin;
 use std::sync::mpsc;
 
-/// The least work for which a core is woken: about a millisecond.
+/// The fewest cells (values of one series at one step) that are worth waking another core for. They
+/// take about a millisecond.
 const CELLS_PER_PART: usize = 100_000;
 
-/// Begins a computation in [`slices`], on the core that calls it.
+/// Work for another core. That core calls the closure, and runs the returned future in [`slices`].
 pub type Job = Box<dyn FnOnce() -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
 /// The cores that one computation may use, and the jobs that it waits for.
@@ -25,7 +27,7 @@ pub struct Pool {
 }
 
 impl Pool {
-    /// With one core, there are never any jobs.
+    /// A pool for a computation that may use this many `cores`. With one core, no work is divided.
     #[must_use]
     pub fn new(cores: usize) -> Self {
         assert!(cores > 0, "the computation itself has a core");
@@ -39,19 +41,20 @@ impl Pool {
         }
     }
 
-    /// One core, for which no work is large. So all rows keep their order.
+    /// A pool with one core that treats no work as large. So no sort is skipped, and every
+    /// operation sees its rows in the order of their labels.
     #[must_use]
     pub fn in_order() -> Self {
         Self::new(1).with_cells_per_part(usize::MAX)
     }
 
-    /// Divides smaller work too.
+    /// Sets the fewest cells that are worth a job of their own, in place of the default.
     #[must_use]
     pub fn with_cells_per_part(self, cells_per_part: usize) -> Self {
         Self { cells_per_part, ..self }
     }
 
-    /// The jobs that must end before the computation is resumed.
+    /// Takes the pending jobs. All of them must finish before the computation is resumed.
     #[must_use]
     pub fn take_jobs(&self) -> Vec<Job> {
         self.jobs.take()
@@ -72,17 +75,17 @@ impl Pool {
         self.has_skipped_sort.set(true);
     }
 
-    /// Whether so many cells would be divided if there were several cores.
+    /// Whether work on this many cells is enough for two jobs, even if this pool has only one core.
     pub(crate) const fn is_large(&self, cells: usize) -> bool {
         cells / self.cells_per_part > 1
     }
 
-    /// The most cores that have had jobs at once since the last call.
+    /// The most cores that have had jobs at once since the last call of this method.
     pub(crate) fn take_cores_used(&self) -> usize {
         self.cores_used.take()
     }
 
-    /// Into how many parts the work on so many cells is divided.
+    /// The number of jobs into which work on this many cells is divided: at most one for each core.
     #[must_use]
     pub fn parts_for(&self, cells: usize) -> usize {
         (cells / self.cells_per_part).clamp(1, self.cores)
@@ -114,7 +117,8 @@ impl Pool {
     }
 }
 
-/// Turns the pieces that each sender has for all receivers into those that each receiver gets.
+/// Turns `of_senders[sender][receiver]` into `result[receiver][sender]`, so that each receiver gets
+/// its piece from every sender.
 pub(crate) fn transpose<T>(of_senders: Vec<Vec<T>>) -> Vec<Vec<T>> {
     let count = of_senders.first().map_or(0, Vec::len);
     let mut of_receivers = Vec::from_iter((0..count).map(|_| Vec::with_capacity(of_senders.len())));

@@ -167,8 +167,9 @@ pub enum DurationNode {
     Min(Box<DurationNode>, Box<DurationNode>),
     /// `max(x, y)`
     Max(Box<DurationNode>, Box<DurationNode>),
-    /// Seconds that were written with a unit. Only [`parse_with_notation`] makes this.
+    /// A duration in seconds that was written with a unit, such as `5m`. Only
+    /// [`parse_with_notation`] produces this node.
     WithUnit(f64),
-    /// Only [`parse_with_notation`] makes this.
+    /// `(x)`. Only [`parse_with_notation`] produces this node.
     Paren(Box<DurationNode>),
 }

@@ -15,14 +15,14 @@ pub struct Samples<'a> {
     /// Native histograms with their timestamps, which no float shares. One whose sum is the stale
     /// marker ends the series, as a float does.
     pub histograms: &'a [(i64, Histogram)],
-    /// The timestamps of samples of either kind, each with its start timestamp. Only used if
-    /// [`crate::Fragment::uses_starts`].
+    /// Pairs of a sample's timestamp and its start timestamp, for floats and histograms. Only used
+    /// if [`crate::Fragment::uses_starts`].
     pub starts: &'a [(i64, i64)],
     /// The resolutions of the floats.
     pub resolutions: Resolutions<'a>,
-    /// Further floats, in order, at times that have no other samples and that
-    /// [`crate::Fragment::window_edges`] do not divide. Only for a series of raw floats that has no
-    /// label of temporality.
+    /// Summaries that stand for further float samples, in order of time. A summary's time range
+    /// contains no other sample, and no edge of [`crate::Fragment::window_edges`]. Only series of
+    /// raw floats without a `__temporality__` label may have summaries.
     pub summaries: &'a [Summary],
 }
 
@@ -41,7 +41,7 @@ impl<'a> Samples<'a> {
         self.values.len() as u64 + summarized.sum::<u64>()
     }
 
-    /// Without the samples from `end_ms` on.
+    /// These samples without those at or after `end_ms`.
     pub(crate) fn before(&self, end_ms: i64) -> Self {
         let floats = self.times_ms.partition_point(|ms| *ms < end_ms);
         let histograms = self.histograms.partition_point(|(ms, _)| *ms < end_ms);

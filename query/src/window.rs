@@ -148,7 +148,7 @@ impl RangeFunction {
 pub(crate) struct RangeCall {
     pub(crate) function: RangeFunction,
     pub(crate) range_ms: i64,
-    /// One if the window includes its left edge, otherwise zero.
+    /// 1 if the window includes its left edge, as in Prometheus 2; otherwise 0.
     pub(crate) edge_ms: i64,
     /// Where the windows end.
     pub(crate) lookup: Grid,
@@ -159,17 +159,18 @@ pub(crate) struct RangeCall {
 }
 
 impl RangeCall {
-    /// The length to the left of a window's end in which its samples lie, exclusive.
+    /// How far a window reaches back: it has the samples in `(end - reach_ms, end]`.
     pub(crate) const fn reach_ms(&self) -> i64 {
         self.range_ms.saturating_add(self.edge_ms)
     }
 
-    /// How many steps a window is long.
+    /// The window's length in steps, which is about how many windows contain each sample.
     fn overlap(&self) -> i64 {
         self.range_ms / self.lookup.step_ms.max(1)
     }
 
-    /// Whether a sample is in two windows at most, unless they are widened.
+    /// Whether each sample is in at most two windows, not counting windows that are extended to
+    /// find downsampled samples.
     const fn has_separate_windows(&self) -> bool {
         self.lookup.count < 2 || self.range_ms / 2 < self.lookup.step_ms
     }
@@ -208,7 +209,7 @@ pub(crate) struct Scratch {
     factors: differences::Factors,
     /// The start timestamps of the next series; usually none.
     pub(crate) starts: Starts,
-    /// What the samples of the next series leave out of its summaries.
+    /// The samples that the summaries of the next series stand for, beyond those passed as floats.
     pub(crate) omissions: Omissions,
     /// The steps of the next series that are to be evaluated.
     pub(crate) portion: Portion,
@@ -234,15 +235,16 @@ struct Sampled {
     count: usize,
 }
 
-/// The resolutions of the samples at a window's edges, in seconds; zero for raw samples.
+/// The resolutions of a window's first and last sample, in seconds; zero for raw samples.
 #[derive(Clone, Copy, Default)]
 struct EdgeResolutions {
     at_start: f64,
     at_end: f64,
 }
 
-/// Evaluates `call` for the next portion of a series' steps, into the row that has those before it.
-/// Returns the most samples in a window.
+/// Evaluates `call` over one series, and appends the results to `row`. A long evaluation stops
+/// early, and the next call continues it (see [`Portion`]). Returns the number of samples in the
+/// largest window.
 pub(crate) fn walk(
     call: &RangeCall,
     args: &[ScalarArg],
@@ -294,14 +296,14 @@ pub(crate) fn walk(
 }
 
 fn has_nan(values: &[f64]) -> bool {
-    // Counted, so that the compiler can use SIMD.
+    // Counting instead of stopping at the first NaN lets the compiler use SIMD.
     values.iter().map(|value| usize::from(value.is_nan())).fold(0, usize::wrapping_add) > 0
 }
 
 /// Whether there are values, all are numbers, and none is below the one before it.
 fn rises(values: &[f64]) -> bool {
     let [first, later @ ..] = values else { return false };
-    // Counted, so that the compiler can use SIMD.
+    // Counting instead of stopping at the first decrease lets the compiler use SIMD.
     let rising = values.iter().zip(later).map(|(before, after)| usize::from(after >= before));
     !first.is_nan() && rising.fold(0, usize::wrapping_add) == later.len()
 }
@@ -312,12 +314,13 @@ struct Walker<'a> {
     times: &'a [i64],
     values: &'a [f64],
     resolutions: Resolutions<'a>,
-    /// One for each sample, or empty.
+    /// The start timestamp of each sample; empty if there are none.
     starts: &'a [SampleStart],
-    /// Samples whose start timestamp is before the previous sample, which is of another counter.
+    /// The indexes of samples whose start timestamp is before the previous sample, although that
+    /// sample belongs to another counter.
     overlaps: &'a [usize],
     scratch: &'a mut Scratch,
-    /// The first reset that can still be in a window.
+    /// The position in `scratch.resets` of the first counter reset that can still be in a window.
     reset: usize,
 }
 
@@ -405,8 +408,10 @@ impl Walker<'_> {
         Ok(most)
     }
 
-    /// The new first sample of a window that has too few. Earlier samples are added if its newest
-    /// sample, or the one before it, is downsampled.
+    /// Extends the window `low..high` backwards if it has too few samples for the function, and
+    /// returns the index of its first sample. That happens only next to downsampled samples, so
+    /// that `rate(x[1m])` still has a result at a resolution of 5 minutes. The window's newest
+    /// sample, or the last sample before the window, must be downsampled.
     fn widened(&self, low: usize, high: usize, end_ms: i64) -> usize {
         let wanted = self.call.function.samples_min();
         if high == 0 || high - low >= wanted {
@@ -502,7 +507,8 @@ impl Walker<'_> {
         known
     }
 
-    /// The positions in the list of resets of those at the indexes in `(low, high)`.
+    /// The range of `scratch.resets` that lists the counter resets within the samples `low..high`.
+    /// A reset just before the sample `low` is not included.
     fn resets_within(&mut self, low: usize, high: usize) -> Range<usize> {
         let resets = &self.scratch.resets;
         while self.reset < resets.len() && resets[self.reset] <= low {
@@ -514,8 +520,9 @@ impl Walker<'_> {
         self.reset..self.reset + count
     }
 
-    /// The first sample of a window is valid from the sample before it on, if that one is
-    /// aggregated.
+    /// The resolutions at the edges of the window `low..high`. If the sample just before the window
+    /// is downsampled and still valid, its resolution counts for the start too, since it explains
+    /// the gap before the window's first sample.
     fn edge_resolutions(&self, low: usize, high: usize) -> EdgeResolutions {
         if self.resolutions.is_empty() {
             return EdgeResolutions::default();
@@ -570,8 +577,8 @@ impl Walker<'_> {
         }
 
         if window.is_widened {
-            // The samples are further apart than the window is long, so it gets its share of their
-            // difference.
+            // The samples are further apart than the window is long. Scale their difference down to
+            // the window's length.
             let per_second = result / seconds(last_ms - first_ms);
             let is_rate = self.call.function == RangeFunction::Rate;
             let length = if is_rate { 1.0 } else { seconds(self.call.range_ms) };
@@ -585,7 +592,7 @@ impl Walker<'_> {
         let mut factor = extrapolation(sampled, edges, resolutions, share);
         let is_rate = self.call.function == RangeFunction::Rate;
         if is_rate && self.call.edge_ms > 0 {
-            // The order of rounding in Prometheus 2.
+            // Multiply before dividing, to round exactly as Prometheus 2 does.
             return Some(result * factor / seconds(self.call.range_ms));
         }
 
@@ -595,7 +602,8 @@ impl Walker<'_> {
         Some(result * factor)
     }
 
-    /// When the counter of the sample `low` was zero, if that was after `start_ms`.
+    /// The start timestamp of the sample `low`, at which its counter was zero, if that is after
+    /// `start_ms`.
     fn zero_within(&self, low: usize, start_ms: i64) -> Option<i64> {
         self.starts.get(low).and_then(|first| first.zero_after(start_ms))
     }
@@ -647,7 +655,9 @@ fn extrapolation(
     let sampled = seconds(last_ms - first_ms);
     let between = sampled / float(count - 1);
 
-    // A sample is due within a little more than the usual distance, or than its resolution.
+    // As in Prometheus: if the gap to an edge is at least 1.1 times the average distance between
+    // samples (or the resolution, if larger), the series is assumed to start or end within the
+    // window. It is then extrapolated by only half that average distance.
     if to_start >= between.max(at_start) * 1.1 {
         to_start = between / 2.0;
     }

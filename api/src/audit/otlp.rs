@@ -1,9 +1,10 @@
-//! Reports what makes the results of OTLP metrics wrong or incomplete.
+//! Detects OTLP setups that make query results wrong or incomplete, and reports them as problems.
 //!
 //! Replicas of a service without `service.instance.id` write to the same series, but each has its
-//! own `target_info`. A new series always arrives with its labels, so a resource is watched from
-//! then on, until it would have overlapped with another one for long enough. Writes of known series
-//! cost nothing. Replicas with equal resources are found by their start times instead.
+//! own `target_info`. A new series always arrives with its labels, which is when its resource
+//! starts being watched. The watch lasts long enough to see whether another resource overlaps with
+//! it. Writes of known series cost nothing. Replicas whose resources are entirely equal are found
+//! by their start times instead.
 
 use super::{Audit, ROUND};
 use m3_coordinator::shared::Dialect;
@@ -24,19 +25,22 @@ use std::rc::Rc;
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// Resources that overlap for less are taken for a rolling restart.
+/// Two resources must exist side by side for this long to be reported. A shorter overlap is assumed
+/// to be a rolling restart.
 const OVERLAP_MIN_MS: i64 = 600_000;
-/// So many resources around one time are short-lived processes rather than restarts. Their counters
-/// need not fall from one to the next, so queries miss the resets.
+/// This many resources around one time are short-lived processes rather than restarts. Their
+/// counters need not fall from one process to the next, so queries miss the resets.
 const SHORT_LIVED_MIN: usize = 20;
 /// How long a resource is watched, and how far `target_info` is read around its time.
 const WATCHED_FOR: Duration = Duration::from_secs(900);
-/// The time between two checks of one resource, and between any two of a core.
+/// The time between two checks of the same resource. [`PAUSE`] is the time between any two checks
+/// on a core.
 const CHECKED_EVERY: Duration = Duration::from_secs(240);
 const PAUSE: Duration = Duration::from_millis(500);
-/// The resources that a core watches. Those with an instance are rarely shared, and get an eighth.
+/// The most resources that a core watches. A resource with an `instance` label is rarely shared,
+/// and is added only while fewer than an eighth of this number are watched.
 const RESOURCES_MAX: usize = 512;
-/// Bytes of the labels by which a resource is watched.
+/// A resource is not watched if its shared labels take more bytes than this.
 const LABEL_BYTES_MAX: usize = 4096;
 
 /// The watched resources, by the labels that their `target_info` shares with their other series.
@@ -45,7 +49,8 @@ pub(super) type Resources = BTreeMap<Labels, Watch>;
 
 #[derive(Clone, Copy)]
 pub(super) struct Watch {
-    /// The time of a sample, and when it arrived.
+    /// The timestamp of the resource's last seen `target_info` sample. `seen_at` is when that
+    /// arrived.
     time_ms: i64,
     seen_at: Monotonic,
     due_at: Monotonic,
@@ -77,14 +82,16 @@ impl Audit {
         self.problems.note(Topic::Otlp, "deltas by starts", text);
     }
 
-    /// Reports the counters whose start times show that they are wrong. The request adds `labels`.
+    /// Reports the counters whose start times show that several processes write them, or that they
+    /// restart from zero in each interval. `labels` are those that the request adds to all series.
     pub(crate) fn compare_counters(
         &self,
         writers: &Mutex<Writers>,
         points: &[CounterPoint],
         labels: &Labels,
     ) {
-        // Another export will do if another core has the lock.
+        // If another core has the lock, skip this export. A later export will show the same
+        // problem.
         let Ok(mut writers) = writers.try_lock() else { return };
         let labels = murmur3_32(0, labels.as_bytes());
 
@@ -131,7 +138,7 @@ impl Audit {
             let Some((info, others)) = samples.split_last().filter(|last| is_info(last.0)) else {
                 continue;
             };
-            // The deltas of several writers add up.
+            // Skip resources that have only deltas: those of several writers add up correctly.
             let Some(other) = others.iter().rfind(|one| !is_delta(batch.labels_of(one))) else {
                 continue;
             };
@@ -180,8 +187,8 @@ impl Audit {
         (watch.due_at <= now).then(|| (shared.clone(), *watch))
     }
 
-    /// Removes the resources whose series have a label more than `shared`: that of a tenant, or a
-    /// promoted attribute.
+    /// Removes from `found` the `target_info` series whose resources do not write to the same
+    /// series as `shared`, because a tenant label or a promoted attribute tells them apart.
     fn remove_distinct(&self, shared: &Labels, found: &mut Vec<Series>) {
         let catalog = self.coordinator.catalog();
         let resources = self.resources.borrow();
@@ -192,7 +199,8 @@ impl Audit {
         found.retain(|one| names.iter().all(|name| one.labels.get(name) == shared.get(name)));
     }
 
-    /// Reports, and returns, whether several resources have these labels around a time.
+    /// Checks whether several resources write the series with the labels `shared` around `time_ms`.
+    /// If so, it reports a problem and returns true.
     async fn check_resource(&self, shared: &Labels, time_ms: i64) -> bool {
         let reach_ms = WATCHED_FOR.as_millis() as i64;
         let range_ms = (time_ms.saturating_sub(reach_ms), time_ms.saturating_add(reach_ms));
@@ -249,7 +257,8 @@ fn overlapping(all: &[Series]) -> Option<[&Labels; 2]> {
     Some([first.1, second.1])
 }
 
-/// The labels of two series, if there are at least [`SHORT_LIVED_MIN`].
+/// The labels of the first and the last series, as examples, if there are at least
+/// [`SHORT_LIVED_MIN`] series.
 fn short_lived(all: &[Series]) -> Option<[&Labels; 2]> {
     let [first, .., last] = all else { return None };
     (all.len() >= SHORT_LIVED_MIN).then_some([&first.labels, &last.labels])

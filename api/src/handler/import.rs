@@ -26,10 +26,10 @@ use m3_metric::{Timestamp, WriteOutcome};
 
 /// Bytes of a piece before it is compressed.
 const PIECE_BYTES_MAX: usize = 1 << 20;
-/// Memory for the buffers of an import. It is reserved until they are resident.
+/// The memory reserved for an import's buffers, until they are filled and count as resident.
 const BUFFER_BYTES: u64 = 4 << 20;
 
-/// What has become of a body so far.
+/// The outcome of an import so far.
 #[derive(Default)]
 struct Tally {
     outcome: WriteOutcome,
@@ -42,7 +42,8 @@ struct Tally {
 }
 
 impl Tally {
-    /// The error of an import that `ended` early, or has not stored everything.
+    /// The error to respond with, if the import `ended` with a failure or has not stored
+    /// everything. Its text says how many samples were stored.
     fn error(&self, ended: Result<(), ApiError>) -> Option<ApiError> {
         let mut parts = Vec::from_iter(ended.as_ref().err().map(|error| error.message.clone()));
         if let Some(first) = &self.first_invalid {
@@ -158,7 +159,8 @@ impl HttpHandler {
 
             let state = match read {
                 Ok(state) => state,
-                // A checksum at the end may have shown that the last rows are wrong.
+                // Store nothing more: a wrong checksum at the end means that the last rows may be
+                // wrong.
                 Err(error) if error.kind == import::ErrorKind::Corrupt => {
                     return Err(ApiError::bad_data(error.to_string()));
                 }

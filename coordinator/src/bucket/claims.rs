@@ -19,9 +19,9 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// Until the bucket has been reached, it is tried N times as often as other work.
+/// Until the bucket has been reached once, the pause after a failure is divided by this number.
 const STARTING_FACTOR: u32 = 4;
-/// How far the known time of the bucket may be behind its clock.
+/// How far this node's estimate of the bucket's clock may lag behind that clock.
 const CLOCK_ERROR_NS: i64 = 5_000_000_000;
 
 #[derive(Debug, Default)]
@@ -29,16 +29,20 @@ pub(super) struct ClaimsState {
     /// The objects of the stubs in the last claim.
     objects: BTreeSet<ObjectRef>,
     checked_at: Option<Monotonic>,
-    /// The time between two checks while objects are lost. It grows, since each reads them.
+    /// The time between two checks while objects are lost. It doubles after each check, since a
+    /// check may download those objects.
     recheck_after: Duration,
     pub(super) collected_at: Option<Monotonic>,
-    /// All claims, as of then.
+    /// The claims that the last garbage collection found, for the status.
     pub(super) all: Vec<ClaimStatus>,
-    /// The problem of objects that this node had before it lost its disk or its commit log.
+    /// The problem to report if this node lacks objects that it had before it lost its disk or its
+    /// commit log.
     pub(super) history: Option<String>,
-    /// When this run has first looked for such objects, by the clock of the bucket.
+    /// When the node first searched for claims from before such a loss since it started, by the
+    /// bucket's clock.
     first_search_ns: Option<i64>,
-    /// Whether the bucket listed none of the `objects` at the last check.
+    /// Whether the last check found none of `objects` in the bucket. After a change of the bucket's
+    /// URL or endpoint, one missing object is enough.
     pub(super) is_none_found: bool,
     pub(super) failure: Option<String>,
     /// Why the last garbage collection has failed.
@@ -54,12 +58,14 @@ impl ClaimsState {
 }
 
 impl BucketManager {
-    /// Writes a claim for the node's stubs, and has those without a file quarantined.
+    /// Writes a new claim for the objects of the node's stubs. If the file of a served stub has
+    /// disappeared, the cores are told to quarantine that stub.
     pub(super) async fn renew(&self) -> Result<(), BucketError> {
         let mut objects = BTreeSet::new();
         let mut missing = Vec::new();
         let scan = async || {
-            // A stub that is being replaced might be missed under both its names.
+            // Block the removal of files. Otherwise the scan could miss both a stub that is being
+            // replaced and its replacement.
             let _no_removal = self.node.files.hold_snapshots().await;
             let contents = self
                 .stubs
@@ -80,7 +86,7 @@ impl BucketManager {
         Ok(())
     }
 
-    /// The wanted ones of the files that the cores serve, and of the stubs in quarantine.
+    /// The block files that the cores serve and the quarantined stubs, filtered by `is_wanted`.
     async fn listed_files(
         &self,
         is_wanted: fn(&BlockName) -> bool,
@@ -98,7 +104,8 @@ impl BucketManager {
         Ok(listed)
     }
 
-    /// A hash of what the claim should say of a namespace.
+    /// A hash of what the claim should record about a namespace. When it changes, the claim must be
+    /// renewed.
     pub(super) fn claim_fingerprint(&self, inventory: &Inventory) -> u64 {
         let for_attach = (!inventory.stubs.is_empty())
             .then(|| (self.node.catalog().namespaces_digest, self.members()));
@@ -122,7 +129,8 @@ impl BucketManager {
         }
     }
 
-    /// Never returns.
+    /// Renews the claim, checks the objects and collects garbage whenever each is due. Never
+    /// returns.
     pub(super) async fn keep_claim(self: Rc<Self>) {
         loop {
             let failure =
@@ -174,7 +182,8 @@ impl BucketManager {
         Ok(())
     }
 
-    /// Whether no stub is in quarantine. Only the claim of an earlier run may name its object.
+    /// Whether all namespaces are listed and no stub is in quarantine. The object of a quarantined
+    /// stub may be named only by a claim from before the last restart, which must then be kept.
     fn are_stubs_intact(&self) -> bool {
         let summaries = self.summaries.borrow();
         let is_intact =
@@ -182,7 +191,8 @@ impl BucketManager {
         self.namespaces().iter().all(is_intact)
     }
 
-    /// A collection may keep failing, as on an unreadable claim. Nothing else waits for it.
+    /// Records the outcome of a garbage collection. A failure may persist, for example on an
+    /// unreadable claim, so it only delays the next collection and blocks no other work.
     fn note_collection(&self, failure: Option<String>) {
         let mut claims = self.claims.borrow_mut();
         if let Some(error) = &failure {
@@ -193,7 +203,8 @@ impl BucketManager {
         claims.collect_failure = failure;
     }
 
-    /// Fails if the endpoint has come to lead to another storage since the objects were checked.
+    /// Before an upload: fails if the configured endpoint no longer leads to the storage that has
+    /// this node's objects. It probes one object, and checks all only if that one is missing.
     pub(super) async fn check_place(&self) -> Result<(), BucketError> {
         let is_lost = |id: &ObjectId| self.states.borrow().get(id) == Some(&ObjectState::Lost);
         let probed = self.claims.borrow().objects.iter().map(|one| one.id).min_by_key(is_lost);
@@ -206,7 +217,8 @@ impl BucketManager {
         self.misplacement().map_or(Ok(()), |why| Err(BucketError::Blocked(why)))
     }
 
-    /// Finds out which objects of the last claim are marked or lost.
+    /// Lists the bucket to find out which objects of the last claim are marked for deletion or
+    /// lost.
     async fn check_objects(&self) -> Result<BTreeMap<RandomId, Survey>, BucketError> {
         let objects = self.claims.borrow().objects.clone();
         let mut surveys = BTreeMap::new();
@@ -228,7 +240,8 @@ impl BucketManager {
             }
         }
 
-        // Another place that lacks only some objects may be an outdated copy of the bucket.
+        // A new URL or endpoint must have all objects. If it lacks some, it may be an outdated copy
+        // of the bucket.
         let is_there = |object: &ObjectRef| {
             surveys.values().any(|survey| survey.objects.contains_key(&object.id))
         };
@@ -264,7 +277,9 @@ impl BucketManager {
             all.append(&mut claims);
         }
 
-        // Only now that a review has shown that the bucket lists claims.
+        // The former stores have no claim of this node. Collecting there is safe only after
+        // `review` has found this node's claim in another store, which proves that listing claims
+        // works.
         if !surveys.is_empty() && !self.is_downloading() && self.misplacement().is_none() {
             all.append(&mut self.collect_former_stores(surveys).await?);
         }
@@ -278,7 +293,8 @@ impl BucketManager {
 
         let status_of = |one: &StoredClaim| {
             let status = ClaimStatus::of(one, client.bucket().now_ns());
-            // After a downtime an earlier run's claim is old, but it needs no operator.
+            // After a downtime, this node's own claim from before the restart is old. The node
+            // deletes that claim itself, so it is not reported as stale.
             ClaimStatus { stale: status.stale && !self.claimant.has_recorded(&one.key), ..status }
         };
         let mut claims = self.claims.borrow_mut();
@@ -288,7 +304,8 @@ impl BucketManager {
         Ok(())
     }
 
-    /// Collects in the stores where the node has no objects any more. Returns their claims.
+    /// Collects garbage in the stores (key prefixes in the bucket) where this node once had
+    /// objects, but has none now. Returns the claims found there.
     async fn collect_former_stores(
         &self,
         current: &BTreeMap<RandomId, Survey>,
@@ -320,8 +337,9 @@ impl BucketManager {
         Ok(())
     }
 
-    /// The problem of a node that lacks objects which it claimed before a loss. A node without
-    /// stubs looks for such claims in all stores, and adds them to the `known` ones.
+    /// Returns a problem to report if an old claim under this node's name lists objects that the
+    /// node no longer has, as after the loss of its disk. A node without stubs also searches the
+    /// other stores of the bucket for such claims, and adds them to `known`.
     async fn find_history(&self, known: &mut Vec<StoredClaim>) -> Option<String> {
         let holder = &self.claimant.holder;
         if self.is_downloading() {
@@ -334,14 +352,14 @@ impl BucketManager {
                 && !self.claimant.record().attached.contains(one.holder())
         };
 
-        // In the stores of its cluster, a replica gets the objects of its shards from its peers.
+        // A replica ignores old claims in its cluster's stores: its peers give it those objects.
         let skipped = if holder.cluster.is_some() { known.len() } else { 0 };
         if self.claims.borrow().has_no_stubs() || self.claimant.record().lacks_history {
             known.extend(self.abandoned_claims().await.into_iter().filter(is_former));
         }
 
         let own: BTreeSet<_> = self.claims.borrow().objects.iter().map(|one| one.id).collect();
-        // A restore from a backup with objects makes local files of their stubs.
+        // A restore from a backup turns objects into local files. Those objects are not missing.
         let local = self.listed_files(|name| !name.is_stub()).await.unwrap_or_default();
         let count_lacking = |one: &StoredClaim| -> usize {
             let count_in = |namespace: &ClaimedNamespace| {
@@ -366,8 +384,9 @@ impl BucketManager {
         })
     }
 
-    /// The claims in the stores that neither this node nor its cluster uses, except those that
-    /// were renewed during this run: they belong to running nodes, which may have the same names.
+    /// The claims in stores that neither this node nor its cluster uses. Claims written after this
+    /// process first searched are left out: they belong to running nodes, which may just have the
+    /// same name as this node.
     async fn abandoned_claims(&self) -> Vec<StoredClaim> {
         let client = self.store.client();
         let cluster = self.claimant.holder.cluster;
@@ -376,7 +395,8 @@ impl BucketManager {
             one.claim.lineage.as_ref().is_some_and(|of| Some(of.store.0) == cluster)
         };
 
-        // The stores of others may be unreadable, which is their problem.
+        // Errors are ignored: the stores of other nodes may be unreadable, and must not block this
+        // one.
         let mut stores = claim::list_stores(client).await.unwrap_or_default();
         stores.retain(|store| !own.contains(&Text(*store)) && Some(*store) != cluster);
         let mut all = Vec::new();
@@ -393,7 +413,7 @@ impl BucketManager {
         all
     }
 
-    /// Where the objects were last found, if the node is configured for another place.
+    /// The URL and endpoint where the objects were last found, if the configuration now has others.
     fn former_place(&self) -> Option<String> {
         let Record { url, endpoint, .. } = &*self.claimant.record();
         if !endpoint.is_empty() && *endpoint != self.store.client().bucket().endpoint() {
@@ -402,8 +422,9 @@ impl BucketManager {
         (*url != self.store.setup.url.to_string()).then(|| url.clone())
     }
 
-    /// Says so if the node seems to look for its objects in the wrong place. Uploads would then
-    /// divide the only copy of the samples between two places.
+    /// An explanation if the configured URL or endpoint seems to be wrong, since the node's objects
+    /// are not there. Uploads must then stop, or the only copy of the samples would be split
+    /// between two buckets.
     pub(super) fn misplacement(&self) -> Option<String> {
         let url = self.store.setup.url.to_string();
         if let Some(before) = self.former_place() {

@@ -1,7 +1,8 @@
-//! The objects of other nodes: who may upload, and what this node adopts.
+//! Exchanges lists of objects with other nodes. The lists decide whether this node may upload, and
+//! which objects of its peers it *adopts*, by claiming them and writing stubs for them.
 //!
-//! Replicas do not compare the samples of objects. A node has all that a peer has in the bucket if
-//! it has the peer's objects, or objects that were made of them.
+//! Replicas do not compare the samples in objects. A node has all samples that a peer has in the
+//! bucket if it has the peer's objects, or newer objects that were merged from them.
 
 use super::BucketManager;
 use crate::cluster::Cluster;
@@ -32,7 +33,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct Peers {
     /// The last response of each node; `None` from one without a bucket.
     lists: BTreeMap<Arc<str>, Option<Rc<ObjectList>>>,
-    /// The total uptime at which the objects of one last changed.
+    /// This node's total uptime when the list of any peer last changed.
     pub(super) changed_at: Duration,
 }
 
@@ -42,7 +43,8 @@ impl Peers {
     }
 }
 
-/// A digest of a list with its flags. Its own digest stands for its offers.
+/// A digest of the whole list, including its flags. The offers enter through `list.digest`, since a
+/// response may omit them.
 fn digest_of(list: &ObjectList) -> u64 {
     let mut bytes = Vec::new();
     ObjectList { offers: Vec::new(), url: list.url.clone(), ..*list }.write(&mut bytes);
@@ -89,7 +91,8 @@ impl BucketManager {
         self.peers.borrow_mut().lists.retain(|id, _| layout.topology.storing().any(|of| of == id));
     }
 
-    /// This node's objects, for a peer that has the list with the digest `known`.
+    /// This node's objects, for a peer. The offers are omitted if their digest is `known`, which
+    /// means that the peer has them already.
     pub(super) fn object_list(&self, known: u64) -> Result<ObjectList, BucketError> {
         let summaries = self.summaries.borrow();
         let mut offers = Vec::new();
@@ -131,7 +134,7 @@ impl BucketManager {
         let listed = response.map_err(|error| BucketError::Peer(error.into()))?.objects;
 
         let mut peers = self.peers.borrow_mut();
-        // The first list of a run is no sign that the peer is at work.
+        // The first list after this node's start is no sign that the peer is uploading.
         let is_first = !peers.lists.contains_key(id);
         let list = listed.map(|list| match known.filter(|known| known.digest == list.digest) {
             Some(known) => Rc::new(ObjectList { offers: known.offers.clone(), ..list }),
@@ -154,7 +157,8 @@ impl BucketManager {
         members
     }
 
-    /// The shards that this node serves, by their replicas. `None` while it has no placement.
+    /// The shards that this node serves, grouped by the set of nodes that replicate them. `None`
+    /// while the node has no placement.
     pub(super) fn groups(&self) -> Option<Vec<ShardGroup>> {
         if self.claimant.holder.cluster.is_none() {
             return Some(vec![ShardGroup { shards: ShardSet::all(1), position: 0, replicas: 1 }]);
@@ -217,7 +221,8 @@ impl BucketManager {
         })
     }
 
-    /// Jobs for the shards of `offers` that are `wanted` of each, and that this node lacks.
+    /// Jobs to adopt the offered objects that this node lacks, each for the shards paired with its
+    /// offer. With `with_hidden`, expired, lost, marked and downloaded objects are adopted too.
     fn adoptions<'a>(
         &self,
         inventory: &Inventory,
@@ -228,7 +233,8 @@ impl BucketManager {
         let record = self.claimant.record();
         let is_wanted = |offer: &Offer| {
             let is_downloaded = record.downloaded.contains(&Text(offer.object.id));
-            // A lost object must not replace a good copy here. A marked one is uploaded again.
+            // A lost object must not replace a good copy here. An object that is marked for
+            // deletion will be uploaded again under a new key.
             let is_usable = offer.state == ObjectState::Intact && !is_downloaded;
             offer.namespace == inventory.namespace
                 && (with_hidden || offer.range_ns.1 >= inventory.kept_from_ns && is_usable)
@@ -241,7 +247,8 @@ impl BucketManager {
                 continue;
             }
 
-            // The new stub replaces the one that the node may have for other shards.
+            // The node may have a stub of this object for other shards. The new stub replaces that
+            // stub, so it must include those shards.
             let same = inventory.stubs.iter().filter(|one| one.id() == offer.object.id);
             let shards = same.fold(lacking, |all, one| all.or(&one.shards));
             let adopted = by_object
@@ -252,7 +259,7 @@ impl BucketManager {
         by_object.into_values().map(Job::Adopt).collect()
     }
 
-    /// Jobs for what the other replicas had when they were last asked.
+    /// Jobs to adopt the objects that other replicas had in their last lists, and this node lacks.
     pub(super) fn offered_adoptions(&self, inventory: &Inventory) -> Vec<Job> {
         let Some((cluster, layout)) = self.cluster.get().and_then(|of| Some((of, of.layout()?)))
         else {
@@ -272,8 +279,9 @@ impl BucketManager {
         self.adoptions(inventory, offers, false)
     }
 
-    /// Adopts the objects that a peer has now, in the shards and periods that a core pulls from it.
-    /// Returns whether the peer has all objects of this node, and no local copies of them.
+    /// Asks a peer for its current objects, and adopts those in the shards and periods that a core
+    /// is copying from the peer. Returns whether the peer has all objects of this node, and no
+    /// local copies of their samples.
     pub(super) async fn adopt(&self, adoption: &Adoption) -> Result<bool, BucketError> {
         let cluster = self.cluster.get().ok_or(BucketError::Busy)?;
         let peer = peer_of(&adoption.source);
@@ -291,7 +299,8 @@ impl BucketManager {
             });
         }
 
-        // A move or a bootstrap must not finish without some samples, and without their warning.
+        // A shard move or a bootstrap must fail on a lost object. Otherwise this node would lack
+        // its samples, without the warning that queries get from the peer.
         let node = peer.node.id.to_string();
         let is_lost = |offer: &&&Offer| {
             offer.state == ObjectState::Lost && !offer.shards.and(&peer.shards).is_empty()
@@ -317,16 +326,17 @@ impl BucketManager {
             }
         }
 
-        // Under another placement, other shards were wanted or offered.
+        // If the placement has changed meanwhile, the wrong shards may have been adopted.
         let are_comparable = offers.iter().all(|offer| offer.shards.of() == peer.shards.of());
         if cluster.epoch() != peer.epoch.get() || !are_comparable {
             return Err(BucketError::Busy);
         }
-        Ok(self.is_like(&list, &peer.shards))
+        Ok(self.has_same_objects(&list, &peer.shards))
     }
 
-    /// Whether a peer has this node's objects in `shards`, and no local copies of their samples.
-    fn is_like(&self, peer: &ObjectList, shards: &ShardSet) -> bool {
+    /// Whether `peer` has all of this node's objects for `shards`, and none of its local files may
+    /// still duplicate samples of objects.
+    fn has_same_objects(&self, peer: &ObjectList, shards: &ShardSet) -> bool {
         let theirs: BTreeSet<_> = peer.offers.iter().map(|offer| offer.object.id).collect();
         let summaries = self.summaries.borrow();
         let mut own = summaries.values().flat_map(|summary| summary.offers.iter().flatten());

@@ -1,8 +1,8 @@
 //! Carries out a round of jobs: lists the files of all cores, claims the new objects, runs each job
 //! on the core that keeps its files, and has all cores use the results.
 //!
-//! The caller holds `purging`. So no tombstone is dropped, and no file is rewritten by others,
-//! while a job works from its inventory.
+//! The caller must hold the `purging` lock. It ensures that no tombstone is dropped, and that no
+//! other task rewrites a file, while a job relies on the list of files.
 
 use super::BucketManager;
 use crate::message::bucket::CoreTask;
@@ -19,11 +19,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The most jobs of a round. Each has a file number of its own.
+/// The most jobs in one round. A round reserves this many file numbers, one for each job.
 const JOBS_MAX: u32 = 256;
-/// The adoptions that a core runs at a time. They mostly wait.
+/// How many objects a core adopts concurrently. An adoption mostly waits for the bucket.
 const ADOPTIONS_AT_ONCE: usize = 8;
-/// How often, and how far apart, file numbers are reserved while a flush is in the way.
+/// The most attempts to reserve file numbers, and the pause between them. An attempt fails if a
+/// flush has just taken one of the numbers.
 const RESERVATIONS_MAX: u32 = 100;
 const RESERVE_EVERY: Duration = Duration::from_millis(50);
 
@@ -34,7 +35,8 @@ pub(super) struct Listing {
 }
 
 impl BucketManager {
-    /// `None` if the namespace is gone.
+    /// Lists the block files and stubs of a namespace on all cores; `None` if the namespace is
+    /// gone.
     pub(super) async fn list_files(
         &self,
         namespace: NamespaceId,
@@ -96,8 +98,9 @@ impl BucketManager {
         })
     }
 
-    /// Lists the files of a namespace, and tells peers and the status. Since this follows every
-    /// round, a peer learns of an object before any local file loses samples to it.
+    /// Lists the files of a namespace, and updates the status and the objects offered to peers.
+    /// This runs after every round, so a new object is offered before its samples are removed from
+    /// any local file.
     pub(super) async fn look_at(
         &self,
         namespace: NamespaceId,
@@ -123,7 +126,8 @@ impl BucketManager {
         Ok(Some(listing))
     }
 
-    /// Acts on a file or an object that a read has found unusable, and returns the error.
+    /// Handles the `error` of a read: records a lost object, or has the cores verify the period's
+    /// files if one is corrupt or gone. Returns the error for the caller to pass on.
     async fn inspect(&self, period: Period, error: BlockError) -> BucketError {
         if let Some(object) = error.lost_object() {
             self.note_lost(object);
@@ -133,8 +137,9 @@ impl BucketManager {
         error.into()
     }
 
-    /// Runs the jobs that `plan` makes of a new inventory, while the files of a period are not
-    /// compacted. Returns whether there were any. One that fails does not stop the others.
+    /// Lists the files again, calls `plan` to get jobs for them, and runs the jobs. The files in
+    /// `range_ns` are not compacted meanwhile. Returns whether there were any jobs. A failed job
+    /// does not stop the others.
     pub(super) async fn run_round(
         &self,
         namespace: NamespaceId,
@@ -164,9 +169,10 @@ impl BucketManager {
         done
     }
 
-    /// Reserves file numbers on all cores, and then lists the files. Returns them with the first
-    /// reserved volume and the time. No deletion runs meanwhile, so each is either among the
-    /// tombstones, or concerns the new stubs.
+    /// Reserves file numbers on all cores, and then lists the files. Returns the list, the first
+    /// reserved number and the current time. No deletion runs meanwhile. So every deletion is
+    /// either among the listed tombstones, or comes later and then covers the round's new stubs
+    /// too.
     async fn begin_round(
         &self,
         namespace: NamespaceId,
@@ -229,7 +235,8 @@ impl BucketManager {
             by_core.entry(keeper).or_default().push(assignment);
         }
 
-        // No job may be abandoned, so failures are results.
+        // `try_join_all` would cancel the other jobs on an error, so each job's result is put in
+        // `Ok`.
         let run_on = async |(core, assignments): (CoreId, Vec<&Arc<Assignment>>)| {
             let at_once =
                 if matches!(assignments[0].job, Job::Adopt(_)) { ADOPTIONS_AT_ONCE } else { 1 };

@@ -1,8 +1,9 @@
-//! Which replicas count for a request, and how long a request waits for enough of them.
+//! Decides which replicas count toward a quorum, and how long a request waits for enough of them.
 //!
-//! A link alone does not make a replica usable. A heartbeat must have shown its clock and checked
-//! its data directory since it started, and it must have the same namespaces and rules. This node
-//! counts only if its address in the placement leads to this process.
+//! An open connection alone does not make a replica usable. Since its start, the replica must have
+//! answered a heartbeat, which reports its clock and checks its data directory. It must also have
+//! the same namespaces and rules as this node. This node itself counts only if its address in the
+//! placement leads to this process.
 
 use super::Cluster;
 use super::layout::{Layout, Member, Side};
@@ -21,18 +22,19 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// How long after a start, or a change of a link, the nodes may still be finding each other.
+/// For this long after a node starts or a connection opens or closes, missing replicas are expected
+/// to become usable soon.
 const SETTLES_WITHIN: Duration = Duration::from_secs(2);
 /// The pauses before the retries of a request, in milliseconds. They add up to [`SETTLES_WITHIN`].
 const PAUSES_MS: [u64; 6] = [0, 20, 80, 300, 600, 1000];
 
-/// The retries of a core that no restart and no change of the placement explains.
+/// Limits a core's retries, except those during a restart or a change of the placement.
 pub(super) type Budget = RetryBudget<256, 10>;
 
 const OTHER_SETTINGS: &str = "it has other namespaces or rules; see that all nodes reach etcd and \
     have free disk space";
 
-/// This node's clock disagrees with most others.
+/// The error when this node's clock disagrees with the clocks of most other nodes.
 #[derive(Debug, thiserror::Error)]
 #[error("the clock of node {node} is {seconds} s {side} most others: synchronize it (NTP)")]
 pub struct WrongClock {
@@ -51,7 +53,7 @@ pub(crate) struct OtherSettings {
 /// What the last heartbeat showed of another node.
 #[derive(Clone, Copy, Debug)]
 pub struct Heartbeat {
-    /// The incarnation that responded.
+    /// Which run of the node responded. The number changes with each restart.
     pub incarnation: u64,
     pub clock: ClockReading,
     /// Whether its namespaces or rules have differed from this node's for some time.
@@ -62,19 +64,21 @@ pub struct Heartbeat {
 pub(crate) struct Retries<'a> {
     cluster: &'a Cluster,
     timeout: Duration,
-    /// The epochs of the last attempt.
+    /// The epochs of the storage placement and the aggregator placement at the last attempt.
     epoch: [i64; 2],
-    /// The end of the retries in this epoch, and of all.
+    /// No retry begins after `until` while the placement stays the same, and none at all after
+    /// `last`.
     until: Monotonic,
     last: Monotonic,
     done: usize,
-    /// Whether a replica had another placement. One of the two nodes is about to adopt it.
+    /// Whether a replica had another placement than this node. Whichever is behind will soon catch
+    /// up, so retrying for longer is worthwhile.
     has_met_stale: bool,
 }
 
 impl<'a> Retries<'a> {
-    /// For a request that may take `timeout`. No retry begins after a quarter of it, or after three
-    /// quarters if it waits for another epoch.
+    /// The retries of a request with this `timeout`. Normally no retry begins after a quarter of
+    /// the timeout. While the placement is changing, retries continue for up to three quarters.
     pub(crate) fn new(cluster: &'a Cluster, timeout: Duration) -> Self {
         cluster.retry_budget.note_request();
         let now = time::now();
@@ -89,13 +93,14 @@ impl<'a> Retries<'a> {
         self.has_met_stale |= cause == Cause::StalePlacement;
     }
 
-    /// Whether another epoch has begun since the last attempt.
+    /// Whether a placement has changed since the last attempt.
     fn is_outdated(&self) -> bool {
         self.epoch != self.cluster.epochs()
     }
 
-    /// Whether the budget allows a retry. The first one is free, since every write in progress
-    /// needs it when a replica evicts series.
+    /// Takes a retry from the core's budget, and returns false if none is left. A request's first
+    /// retry is free, since every write in progress needs one when a replica evicts series. Retries
+    /// are also free while nodes restart or the placement changes.
     fn take_budget(&self) -> bool {
         let budget = &self.cluster.retry_budget;
         if self.done == 0 || self.cluster.is_settling() {
@@ -137,7 +142,7 @@ impl<'a> Retries<'a> {
 }
 
 impl Cluster {
-    /// Takes in a heartbeat of another node.
+    /// Records another node's response to a heartbeat.
     pub fn set_heartbeat(&self, node: &Arc<str>, heartbeat: Heartbeat) {
         self.node.set_peer_clock(Arc::clone(node), heartbeat.clock);
         let before = self.heartbeats.borrow_mut().insert(Arc::clone(node), heartbeat);
@@ -163,13 +168,13 @@ impl Cluster {
         }
     }
 
-    /// Takes in the report of another node's heartbeat, for all cores.
+    /// Records the health that a node reported in a heartbeat, where all cores can read it.
     pub fn set_health(&self, node: &Arc<str>, incarnation: u64, report: &HealthReport) {
         let from = Reporter { node, incarnation, is_own: self.is_me(node) };
         self.shared.health.set_report(&from, report, time::now());
     }
 
-    /// Takes in this node's own report, and forgets those of nodes that are down.
+    /// Records this node's own health, and forgets the health of nodes that are down.
     pub fn refresh_health(&self) {
         self.shared.health.retain(|node| self.is_up(node));
         self.set_health(&self.me.id, self.me.incarnation, &self.health_report());
@@ -191,7 +196,8 @@ impl Cluster {
         })
     }
 
-    /// Why a replica gets no writes and reads from this coordinator; `None` if it does.
+    /// Why this coordinator sends no writes and reads to the replica `node`; `None` if it is
+    /// usable.
     pub(crate) fn why_unusable(&self, node: &str) -> Option<&'static str> {
         if self.is_me(node) {
             if self.has_wrong_role.get() {
@@ -216,8 +222,8 @@ impl Cluster {
         To::core(&node.id, self.receiving_core(node.cores).0, node.incarnation)
     }
 
-    /// Which of a node's `cores` gets this core's writes and hands them on. The cores of this node
-    /// use different ones.
+    /// The core of a peer with this many `cores` that receives this core's writes, and distributes
+    /// them within the peer. The cores of this node are spread over those of the peer.
     pub fn receiving_core(&self, cores: u16) -> CoreId {
         CoreId(self.port.core().0 % cores)
     }
@@ -226,8 +232,8 @@ impl Cluster {
         self.why_unusable(node).is_none()
     }
 
-    /// Whether replicas that are missing now may be usable in a moment, as in a rolling restart
-    /// or a freeze.
+    /// Whether replicas that are missing now may be usable in a moment: a connection or the
+    /// placement has just changed, or a shard move has briefly frozen a shard.
     pub(crate) fn is_settling(&self) -> bool {
         let is_recent = |at: Monotonic| time::now().since(at) < SETTLES_WITHIN;
         let has_changed = |node: &str| self.links.peer(node).is_some_and(|of| is_recent(of.since));
@@ -247,8 +253,8 @@ impl Cluster {
         }
     }
 
-    /// Whether enough replicas of every shard are usable for a write, on each side that
-    /// current samples go to.
+    /// Fails unless enough replicas of every shard are usable for a write. That applies to the
+    /// storage nodes, and also to the aggregator tier while current samples are sent there.
     pub fn check_write_quorum(&self) -> Result<(), CoordinatorError> {
         self.check_quorum_of(Side::Storage)?;
         if self.tier_routing().is_some_and(|tier| self.node.now_ns() < tier.tier_until_ns) {
@@ -262,7 +268,7 @@ impl Cluster {
         let layout = self.placed_layout_of(side)?;
         let shards = ShardSet::all(layout.topology.shard_count());
         let level = match self.write_level(&layout) {
-            // A frozen shard may have no replica to send samples to.
+            // Even at level `none`, a shard that a move has frozen needs one replica to send to.
             WriteLevel::None if layout.topology.has_frozen() => WriteLevel::One,
             level => level,
         };
@@ -274,12 +280,13 @@ impl Cluster {
         }
     }
 
-    /// Whether enough replicas of every shard of a side are usable for a write. Waits while the
-    /// nodes are finding each other, or a freeze leaves too few replicas.
+    /// Fails unless enough replicas of every shard on `side` are usable for a write. Before
+    /// failing, it waits if nodes have just started or reconnected, or a move has frozen a shard.
     pub(crate) async fn wait_for_write_quorum(&self, side: Side) -> Result<(), CoordinatorError> {
         let are_all_usable = !self.has_frozen()
             && self.layout_of(side).is_some_and(|all| {
-                // The members of a new tier are in its layout only once they serve.
+                // The nodes of a new tier enter the layout only once they serve, so check that none
+                // is missing.
                 (side == Side::Storage || all.members.len() == all.topology.instances().count())
                     && all.members.iter().all(|one| self.is_usable(&one.id))
             });
@@ -313,8 +320,8 @@ impl Cluster {
         Some(self.node.catalog().settings_digest)
     }
 
-    /// Rejects a request of a node with other namespaces or rules: this replica would drop or hide
-    /// samples that the other takes for stored.
+    /// Rejects a request whose sender has other namespaces or rules, as the digest `theirs` shows.
+    /// This replica might drop or hide samples that the sender believes to be stored.
     pub(crate) fn check_settings(&self, theirs: Option<u32>) -> Result<(), OtherSettings> {
         let is_same = theirs == self.settings();
         is_same.then_some(()).ok_or_else(|| OtherSettings { node: Arc::clone(&self.me.id) })

@@ -1,8 +1,9 @@
 //! What a read needs from the cluster: which replica serves each shard, and requests to peers.
 //!
-//! The plan gives every shard to exactly one replica, the *primary* of its part. At stronger
-//! levels the primary first checks with *second* replicas whether it lacks anything (`checks`). If
-//! a node stalls, [`hedge`] tries other replicas.
+//! The plan gives every shard to exactly one replica, the *primary* of its part. A *part* is a set
+//! of shards that the same replicas serve. At consistency levels above `one`, the primary first
+//! asks *second* replicas whether it lacks any samples (`checks`). If a node stalls, [`hedge`]
+//! tries other replicas.
 
 mod checks;
 pub(crate) mod hedge;
@@ -29,7 +30,7 @@ impl From<FetchError> for ReadError {
     }
 }
 
-/// A core that does not respond has closed.
+/// A core that drops a request without responding has shut down.
 impl From<Gone> for ReadError {
     fn from(Gone: Gone) -> Self {
         Self::Fetch(FetchError::Exiting)
@@ -127,8 +128,9 @@ impl Cluster {
         Ok(NodeResults { node: Some(Arc::clone(node)), responses, changes })
     }
 
-    /// Decides whose fault an error is that `primary` has reported. If that has no link to a
-    /// replica which this node reaches, the read does without the primary, not the replica.
+    /// Decides which node to blame for an error that `primary` has reported. If the primary cannot
+    /// reach a replica that this node does reach, the primary is blamed, so that the retry avoids
+    /// the primary and not that replica.
     fn attribute(&self, error: ReadError, primary: &Arc<str>) -> ReadError {
         match error {
             ReadError::Node { node, why, cause: Cause::Unreachable } if self.is_up(&node) => {

@@ -1,7 +1,8 @@
-//! Frees what retention rules have hidden for the grace period, one block at a time. Core 0 leads,
-//! since a file may have series of several cores, and only a series' own core has its windows.
+//! Frees the disk space of series that retention rules have hidden for longer than the grace
+//! period, one block at a time. Core 0 leads, because a file may have series of several cores, and
+//! only the core that owns a series can check that its downsampled windows exist.
 //!
-//! Nothing of this is persisted or sent to other nodes: after a start, all blocks are examined.
+//! No progress is persisted or sent to other nodes: after a start, all blocks are examined again.
 
 use super::Deleter;
 use crate::CoordinatorError;
@@ -16,9 +17,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A block is rewritten if that frees 1/N of it.
+/// A block is rewritten if that frees more than its size divided by this number.
 const FREED_PART: u64 = 8;
-/// Blocks that lack windows or have failed are examined again in at most 1/N of the time.
+/// Blocks that failed, or that wait for downsampling, are examined again after a pause of this many
+/// times what examining them took. So retries use about 2% of the time.
 const RETRIES_PART: u32 = 50;
 
 /// What core 0 knows of the blocks that may have expired series.
@@ -39,11 +41,11 @@ pub struct Freed {
 #[derive(Clone, Copy, Debug, Default)]
 struct Examined {
     freed_bytes: u64,
-    /// Changes with the block's files, and when more series expire.
+    /// A hash that changes when the block's files change, and when more of its series expire.
     signature: u32,
     /// Expired bytes that are too few for a rewrite, or wait for the rest of their period.
     postponed_bytes: u64,
-    /// Expired bytes whose windows are missing.
+    /// The bytes of expired series that are kept because their downsampled windows are missing.
     waiting_bytes: u64,
     has_failed: bool,
 }
@@ -61,7 +63,7 @@ impl ExpiredBlocks {
         self.examined.values().map(|block| block.postponed_bytes).sum()
     }
 
-    /// The expired bytes that stay because their windows are missing.
+    /// The bytes of expired series that are kept because their downsampled windows are missing.
     #[must_use]
     pub fn waiting_bytes(&self) -> u64 {
         self.examined.values().map(|block| block.waiting_bytes).sum()
@@ -146,7 +148,7 @@ impl Deleter {
             return Ok(Examined { postponed_bytes: postponed_bytes + bytes, ..examined });
         }
 
-        // In the order in which they were written.
+        // Rewrite the files in the order in which they were written.
         let mut files: BTreeMap<_, Postings> = BTreeMap::new();
         for (name, rows) in cores.into_iter().flat_map(|core| core.files) {
             let all = files.entry((name.volume, name)).or_default();
@@ -176,7 +178,7 @@ impl Deleter {
         Ok(Examined { freed_bytes: bytes, ..examined })
     }
 
-    /// Does this core's part.
+    /// Handles a message about retention rules for this core's series.
     pub(crate) async fn handle_retention(&self, message: RetentionMessage) {
         let deleter = &self.node.deleter;
         match message {

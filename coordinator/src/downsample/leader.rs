@@ -1,8 +1,9 @@
-//! The downsampling leader's work: in its [`LeaderTurn`] it has every shard summed up by one
-//! replica, and its cores put the rollups together.
+//! The work of the node that leads downsampling. In its [`LeaderTurn`], it has one replica of each
+//! shard compute the windows of that shard's series. Its own cores then combine the partial
+//! rollups.
 //!
 //! All values of a job are stamped with the time at which the job began. So a node that hung, and
-//! stores its values long after it read their samples, replaces nothing newer.
+//! stores its values long after it read their samples, does not overwrite newer values.
 
 use super::WindowEvaluator;
 use crate::fan_out::ToOwner;
@@ -22,13 +23,15 @@ use m3_metric::{Matcher, ShardSet, Span, Timestamp};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long the nodes may take for the shards that are read at once.
+/// The timeout for computing the windows of one batch of shards.
 const SUM_WITHIN: Duration = Duration::from_secs(300);
 /// The time span of the windows of one job, unless a single window is longer.
 const SPAN_AT_ONCE: Span = Span::from_s(3600);
-/// The most windows of rollups in one job, unless one window has more.
+/// The most partial rollup values in one job (rollups times cores times windows), unless a single
+/// window has more.
 const PARTS_AT_ONCE: usize = 1 << 17;
-/// A failure halves what is read at once. So many successful jobs double it again.
+/// A failed job adds this much to the backoff counter, and a successful job subtracts 1. So a
+/// failure halves the size of later jobs, and this many successes double it again.
 const BACKOFF_PER_FAILURE: u32 = 8;
 const BACKOFF_MAX: u32 = 6 * BACKOFF_PER_FAILURE;
 
@@ -53,7 +56,7 @@ impl Sharded for SumWindows {
         self.read.shards = Some(shards);
     }
 
-    /// A window has all series, whatever queries may read.
+    /// Does nothing: downsampling must read all series, whatever limit queries have.
     fn set_series_max(&mut self, _: u64) {}
 
     fn to_raw(&self) -> ReadRaw {
@@ -87,7 +90,7 @@ pub(super) struct Leader<'a> {
 }
 
 impl<'a> Leader<'a> {
-    /// `None` if it is another node's turn.
+    /// Tries to take the leader's turn for `resolution`; `None` if another node leads.
     pub(super) async fn claim(
         evaluator: &'a WindowEvaluator,
         resolution: Span,
@@ -150,8 +153,9 @@ impl<'a> Leader<'a> {
         let is_orphaned = window_job.is_recompute
             && wanted_ns.saturating_sub(resolution.0) < self.catalog.downsampling.computed_from_ns;
 
-        // The last window that this side of a switch computes. A standalone node also knows where
-        // its samples end, which spares it the empty windows of a long downtime.
+        // Find the last window that this side (storage nodes or aggregator tier) must compute
+        // before the other takes over. A standalone node also stops at its newest sample, which
+        // spares it the empty windows of a long downtime.
         let mut before_ns = starts.end;
         if self.evaluator.cluster.get().is_none() && !window_job.is_recompute {
             before_ns = self.evaluator.node.windows.stored_until_ns().saturating_add(1);
@@ -166,8 +170,8 @@ impl<'a> Leader<'a> {
         window_job.reach_ns = until_ns.min(own_last_ns);
         window_job.last_ns = window_job.last_ns.min(window_job.reach_ns);
 
-        // Also where nothing is read: a node that is cut off, or whose clock is ahead, gets no
-        // further.
+        // Check this even if nothing is read below. A node that is cut off, or whose clock is
+        // ahead, must not advance the progress.
         self.turn.check_majority(until_ns)?;
 
         if window_job.first_ns <= window_job.reach_ns {
@@ -197,7 +201,8 @@ impl<'a> Leader<'a> {
         let stamp_ms = Timestamp(self.evaluator.node.now_ns()).to_ms();
         if window_job.takes_over_inputs(&self.catalog.downsampling) {
             if self.catalog.tier.is_some() {
-                // The nodes store what they read from the tier, for windows after it is gone.
+                // This pass makes the storage nodes keep the earlier samples that they read from
+                // the aggregator tier. Later windows need those samples after the tier is gone.
                 self.sum(&window_job, &[Lookback::Far], stamp_ms).await?;
             } else if self.catalog.downsampling.inputs_lost_ns.is_some() {
                 tracing::warn!(
@@ -216,8 +221,9 @@ impl<'a> Leader<'a> {
         combined
     }
 
-    /// Has all shards summed up with the first of `looks`, and the series that need more with the
-    /// next. Returns the shares of rollups.
+    /// Has the replicas compute the windows of all shards, with the first lookback in `looks`.
+    /// Series that need older samples are computed again with the next lookback. Returns the
+    /// partial rollups, which [`Self::combine`] merges.
     async fn sum(
         &mut self,
         window_job: &Arc<WindowJob>,
@@ -236,7 +242,8 @@ impl<'a> Leader<'a> {
             let request =
                 SumWindows { window_job: Arc::clone(window_job), look, read, rules, stamp_ms };
 
-            // Primaries that have made both passes must not be asked again.
+            // Collect the series that need a longer lookback, and only the shards that reported
+            // some. Primaries that have made both passes themselves must not be asked again.
             let mut far = Cover::default();
             let mut far_shards = ShardSet::new(shards.of());
             for slice in self.turn.slices(&shards, range_ns, self.halvings()) {
@@ -279,7 +286,7 @@ impl<'a> Leader<'a> {
             pending.push(stored);
         }
 
-        // All end before a failure counts, or they would run beside the next attempt.
+        // Wait for all cores even after a failure, or some would still run during the next attempt.
         let mut result = Ok(());
         for stored in pending {
             result = result.and(stored.await?);

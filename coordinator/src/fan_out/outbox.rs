@@ -1,8 +1,9 @@
 //! Sends the fragments that a core has ready at the same time in one message to each other core.
 //! Waking a core costs more than a small fragment does (decision 0057).
 //!
-//! Invariant: a request belongs to its sender until it is in an inbox. So a canceled query takes
-//! its requests with it, and none waits for room in an inbox on behalf of another.
+//! Invariant: the task that made a request owns it until it is in a core's inbox. So canceling a
+//! query drops its unsent requests, and no task waits for room in an inbox on behalf of another
+//! task.
 
 use crate::message::Message;
 use m3_dbnode::request::{CoreRequest, EvaluateFragment};
@@ -39,7 +40,8 @@ impl FragmentOutbox {
         Ok(())
     }
 
-    /// Requests for which an inbox has no room go back to their senders.
+    /// Sends the requests of all waiting tasks, in one message per core. If an inbox is full, its
+    /// requests are returned to their tasks, which send them separately.
     fn send_waiting(&self, port: &Port<Message>) {
         let waiting = Vec::from_iter(self.waiting.take().iter().filter_map(Weak::upgrade));
         if waiting.len() < 2 {

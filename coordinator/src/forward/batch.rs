@@ -25,25 +25,27 @@ pub struct Encoding {
     /// Appends a series to a message: its label bytes, times in milliseconds and values.
     pub append_floats: fn(&mut Vec<u8>, &[u8], &[i64], &[f64]),
     pub append_histograms: fn(&mut Vec<u8>, &[u8], &[(i64, Histogram)]),
-    /// Appends a series of one sample with its time and start, and its float or histogram.
+    /// Appends a series with one sample: its label bytes, its time and start timestamp, and its
+    /// float or histogram.
     pub append_begun: fn(&mut Vec<u8>, &[u8], (i64, i64), (f64, Option<&Histogram>)),
     /// Appends a series of one sum of deltas with its time, and the points that it is the sum of.
     pub append_deltas: fn(&mut Vec<u8>, &[u8], (i64, f64, Option<&Histogram>), &[DeltaPoint]),
-    /// A body without its histograms, and its number of floats.
+    /// Removes the native histograms from a body. Returns the new body and its number of floats.
     pub without_histograms: fn(&[u8]) -> (Vec<u8>, u64),
-    /// Makes a body of a message.
+    /// Compresses a message into a request body.
     pub compress: fn(&[u8]) -> Vec<u8>,
-    /// The halves of a body with their numbers of samples, and whether they share a series.
+    /// Splits a body in two. Returns each half with its number of samples, and whether some series
+    /// is in both halves. `None` if the body cannot be split.
     pub split: fn(&[u8]) -> Option<([(Vec<u8>, u64); 2], bool)>,
 }
 
 pub(super) struct Request {
     pub body: Vec<u8>,
     pub samples: u64,
-    /// How many of them are of series without a metric name.
+    /// How many of the samples belong to series without a metric name.
     pub nameless: u64,
     pub has_deltas: bool,
-    /// The start of the windows that they are from; `None` for late samples.
+    /// The start of the forwarding windows that the samples are from; `None` for late samples.
     pub window_ms: Option<i64>,
 }
 
@@ -53,15 +55,16 @@ pub(super) type Chain = Vec<Request>;
 pub(super) struct Batch {
     encoding: Encoding,
     shadow: Option<Shadow>,
-    /// The id by which `shadow` chooses the current series.
+    /// A buffer for the current series' M3 id, which `shadow` hashes to choose series.
     id: Vec<u8>,
-    /// The open request, and its number of samples.
+    /// The uncompressed request that is being built. `samples` counts its samples.
     message: Vec<u8>,
     samples: u64,
     nameless: u64,
     has_deltas: bool,
     window_ms: Option<i64>,
-    /// The requests that the open one has to follow.
+    /// The finished requests that must be sent before the one that is being built, because a series
+    /// continues from them.
     chain: Chain,
     chains: Vec<Chain>,
     body_bytes: usize,

@@ -24,40 +24,41 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 /// The first and the longest pause of a throttled request. Tokens beyond the target's burst would
 /// go unused during a long one.
 const THROTTLED_PAUSES: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
-/// Sending halves may take half of the time, and this long at a stretch. Beyond that a rejected
-/// request is skipped as a whole, or a target that rejects much would never be caught up with.
+/// A rejected request is split to find its bad samples. Splitting may take half of the time on
+/// average, and this long without a break. Beyond that, a rejected request is skipped as a whole.
+/// Otherwise forwarding could never catch up with a target that rejects many samples.
 const SPLIT_FOR: Duration = Duration::from_secs(120);
 /// The halves of a request are sent concurrently until it has been halved so many times.
 const CONCURRENT_HALVINGS: u32 = 3;
 /// The pause between two warnings of a core about one target.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
-/// What it means that a target other than m3ring is sent series without a metric name.
+/// The warning that a target other than m3ring is sent series without a metric name.
 pub const NAMELESS: &str = "is sent series without a metric name, such as Graphite's. Prometheus \
     drops them and reports success, so they count as unconfirmed. To leave them out, give it the \
     selector '{__name__!=\"\"}'";
 
-/// What it means that a target other than m3ring is sent deltas.
+/// The warning that a target other than m3ring is sent deltas.
 pub const DELTAS: &str = "is sent series of deltas, which it may take for cumulative counters. \
     Query them there with sum_over_time() in place of increase(), or leave them out with the \
     selector '{__temporality__=\"\"}'";
 
 impl SendError {
-    /// Whether the target objects to samples. Any other status is its own trouble or a mistake in
-    /// the configuration.
+    /// Whether the target rejected the samples themselves, so that repeating the request cannot
+    /// help. Any other status means trouble at the target, or a mistake in the configuration.
     fn is_rejection(&self) -> bool {
         matches!(self, Self::Status { status: 400 | 409 | 413 | 422, .. } | Self::Partial { .. })
             || self.is_about_histograms()
     }
 
-    /// Without its feature flag, Prometheus stores nothing of a request with a native histogram,
-    /// and only the text tells that from a failure that will pass.
+    /// Whether the target has native histograms disabled. Prometheus then stores nothing of the
+    /// request, and only the text of its response distinguishes that from a temporary failure.
     fn is_about_histograms(&self) -> bool {
         matches!(self, Self::Status { status: 400 | 500, text, .. }
             if text.contains("native histograms are disabled"))
     }
 
-    /// Whether Mimir has rejected samples. It has stored the others then.
+    /// Whether this is Mimir's rejection of some samples. Mimir stores the request's other samples.
     fn is_of_mimir(&self) -> bool {
         matches!(self, Self::Status { status: 400, text, .. } if text.contains("(err-mimir-"))
     }
@@ -67,7 +68,8 @@ impl SendError {
 #[derive(Clone)]
 struct Round {
     stop: Gate,
-    /// `None` if throttled requests are retried.
+    /// Collects the tenants that the target throttles, for their backlogs. If `None`, throttled
+    /// requests are retried instead.
     deferred: Option<Rc<Deferred>>,
 }
 
@@ -77,10 +79,12 @@ pub(super) struct Sender {
     pub encoding: Encoding,
     client: Rc<dyn ForwardTarget>,
     backoff: Backoff,
-    /// Admits the requests in progress, also between their attempts unless they are throttled.
+    /// Limits the concurrent requests. A request keeps its slot between retries, unless the target
+    /// has throttled it.
     slots: Semaphore,
     concurrency: u32,
-    /// The time that sending halves has used up, as of an instant.
+    /// The time recently spent on sending halves of rejected requests, and when that was last
+    /// updated. See [`Self::add_split_time`].
     split_time: Cell<(Duration, Monotonic)>,
     stats: RefCell<TargetStats>,
     warned_at: Cell<Option<Monotonic>>,
@@ -117,7 +121,7 @@ impl Sender {
         self.stats.borrow_mut().last_error = Some((time::wall_ns(), why));
     }
 
-    /// Keeps a failure that is this node's and not the target's, until it sends again.
+    /// Records a failure of this node, not of the target. The next accepted request clears it.
     pub(super) fn set_node_error(&self, why: String) {
         self.stats.borrow_mut().node_error = Some((time::wall_ns(), why));
     }
@@ -160,7 +164,9 @@ impl Sender {
         }
     }
 
-    /// Sends requests in order until the round is stopped. A failure stops it, and is returned.
+    /// Sends the requests of `chain` in order, and splits those that are rejected. `halvings` is
+    /// how often they were split already. Any other lasting failure stops the whole round, and is
+    /// returned.
     fn send_chain(
         self: Rc<Self>,
         chain: Chain,
@@ -180,7 +186,8 @@ impl Sender {
                 if error.is_about_histograms() && !self.settings.no_retry {
                     let Encoding { without_histograms, .. } = self.encoding;
                     let (body, samples) = without_histograms(&request.body);
-                    // Without any histogram in it, the request would be rejected forever.
+                    // If removing histograms changed nothing, skip the request, or it would loop
+                    // forever.
                     let samples = if samples < request.samples { samples } else { 0 };
                     self.skip(request.samples - samples, &error);
                     let nameless = request.nameless.min(samples);
@@ -203,7 +210,7 @@ impl Sender {
                     continue;
                 };
                 let [first, second] = halves.map(|(body, samples)| {
-                    // Where the series without a name are is not known, so this is an estimate.
+                    // An estimate: it is not known which half has the series without a name.
                     let nameless = request.nameless * samples / request.samples;
                     let half = vec![Request { body, samples, nameless, ..request }];
                     Rc::clone(&self).send_chain(half, halvings + 1, round.clone())
@@ -229,8 +236,8 @@ impl Sender {
         self.warn(error, "a forwarding target has not accepted samples: skipping them");
     }
 
-    /// Counts a rejected request if the target has stored its valid samples, and returns whether it
-    /// has.
+    /// Returns whether the target stored the valid samples of a request although it responded with
+    /// `error`. If so, updates the counters, and the request need not be split.
     fn count_partial(&self, request: &Request, error: &SendError) -> bool {
         let is_partial = error.is_of_mimir() || self.settings.has_partial_writes;
         match error {
@@ -275,7 +282,8 @@ impl Sender {
         }
     }
 
-    /// Counts time for sending halves, and returns whether more is left.
+    /// Adds `more` to the time spent on sending halves of rejected requests, and returns whether
+    /// splitting may continue. The total drains by one second for every two that pass.
     fn add_split_time(&self, more: Duration) -> bool {
         let (used, at) = self.split_time.get();
         let now = time::now();
@@ -284,8 +292,9 @@ impl Sender {
         used < SPLIT_FOR / 2
     }
 
-    /// Tells a rejection of samples from a wrong URL, where any request gets a 400: an endpoint of
-    /// remote write accepts a series without samples.
+    /// Checks whether a rejection is really about the samples, since a wrong URL may answer 400 to
+    /// any request. It sends a series without samples, which a real remote write endpoint accepts.
+    /// Returns `error` if that succeeds, and otherwise the probe's error.
     async fn check_endpoint(&self, error: SendError) -> SendError {
         let is_known = matches!(error, SendError::Partial { .. }) || error.is_about_histograms();
         if self.settings.no_retry || !error.is_rejection() || is_known {
@@ -311,7 +320,8 @@ impl Sender {
         }
     }
 
-    /// As [`Self::send`]. The tenants that the target throttles are deferred, or else retried.
+    /// Like [`Self::send`], but handles throttling: the throttled tenants are handed to `deferred`.
+    /// If that is not possible, the request is retried after a pause.
     async fn send_or_defer(
         &self,
         request: &Request,
@@ -377,7 +387,8 @@ impl Sender {
     }
 }
 
-/// The `pause` of a backoff, or as long as the target has asked for.
+/// The pause before a retry: the backoff's `pause`, or the target's `Retry-After` if that is
+/// longer.
 fn pause_after(error: &SendError, pause: Duration) -> Duration {
     let asked = match error {
         SendError::Status { retry_after: Some(asked), .. } => RETRY_AFTER_MAX.min(*asked),

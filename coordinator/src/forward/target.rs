@@ -13,28 +13,29 @@ pub type Sending<'a> = Pin<Box<dyn Future<Output = Result<Receiver, SendError>> 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Receiver {
     M3ring,
-    /// It may drop series without a metric name, and still report success.
+    /// Any other server. It may drop series without a metric name, and still report success.
     Other,
 }
 
 /// One core's client of a remote write endpoint.
 pub trait ForwardTarget {
     /// Makes one attempt, within the configured timeout, to send a compressed request of remote
-    /// write 1.0. Several may be in progress at once. `window_ms` is where the windows begin that
-    /// the samples are from; late samples have none.
+    /// write 1.0. Several may be in progress at once. `window_ms` is the start of the forwarding
+    /// windows that the samples are from, and `None` for late samples.
     fn send<'a>(&'a self, body: &'a [u8], window_ms: Option<i64>) -> Sending<'a>;
 }
 
 /// Why a target has not accepted a request. No text contains a secret.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum SendError {
-    /// Its status is not 2xx. `text` is the beginning of its body.
+    /// The response's status is not 2xx. `text` is the beginning of its body.
     #[error("the target responded with status {status}: {text}")]
     Status { status: u16, text: String, retry_after: Option<Duration> },
-    /// It has stored all but so many samples.
+    /// The target has rejected `rejected` samples, and stored the others.
     #[error("the target rejected {rejected} samples: {text}")]
     Partial { rejected: u64, text: String },
-    /// These tenants are beyond their rate. The samples of all others are `stored` or `rejected`.
+    /// The `tenants` have exceeded their rate limits. Of the other tenants' samples, the target has
+    /// `stored` some and `rejected` the rest.
     #[error("the target throttles tenants: {text}")]
     Throttled { tenants: Vec<ThrottledTenant>, stored: u64, rejected: u64, text: String },
     /// The URL is not that of remote write, as this response shows.
@@ -67,11 +68,12 @@ impl Default for ForwardSettings {
 
 #[derive(Clone, Debug, Default)]
 pub struct TargetSettings {
-    /// Unique.
+    /// The target's name, which no other target has.
     pub name: String,
     /// Unique, and the same on all nodes: progress is recorded under it.
     pub key: String,
-    /// Whether the key follows from settings that may be corrected, since there is no given name.
+    /// Whether no name was configured. `key` is then derived from other settings, and changes if
+    /// those are corrected.
     pub is_unnamed: bool,
     /// For operators, without credentials.
     pub url: String,
@@ -82,11 +84,11 @@ pub struct TargetSettings {
     pub shadow: Option<Shadow>,
     /// Whether a request that fails is dropped.
     pub no_retry: bool,
-    /// Whether it stores the valid samples of a request that it rejects.
+    /// Whether the target stores the valid samples of a request that it rejects.
     pub has_partial_writes: bool,
 }
 
-/// M3's choice of a fixed share of the series.
+/// M3's shadow setting: only a fixed fraction of the series is forwarded, chosen by a hash.
 #[derive(Clone, Copy, Debug)]
 pub struct Shadow {
     /// From 0 to 1.
@@ -100,15 +102,16 @@ pub enum ShadowHash {
     Murmur3,
 }
 
-/// What one core knows of a target. The counters are its own, since the start.
+/// One core's statistics of a target. The counters cover only this core, since the node started.
 #[derive(Clone, Debug, Default)]
 pub struct TargetStats {
     pub name: String,
     pub url: String,
     pub selector: String,
-    /// The target has been sent all punctual samples before this time. Only on core 0.
+    /// The target has been sent all samples before this time, except late ones. Only on core 0.
     pub forwarded_until_ns: Option<i64>,
-    /// The exceptions to that: the first unsent span of each tenant that the target has throttled.
+    /// The exceptions to `forwarded_until_ns`: the first unsent time span of each tenant that the
+    /// target has throttled.
     pub backlogs: Vec<TenantSpan>,
     /// Samples that the target has accepted.
     pub samples: u64,
@@ -116,9 +119,9 @@ pub struct TargetStats {
     pub rejected_samples: u64,
     /// Samples of which the target does not say whether it has stored them.
     pub unconfirmed_samples: u64,
-    /// When it was last sent series without a metric name, which it may drop.
+    /// When the target was last sent series without a metric name, which it may drop.
     pub last_nameless_ns: Option<i64>,
-    /// When it was last sent deltas, if it is no m3ring.
+    /// When the target was last sent deltas, unless it is an m3ring.
     pub last_deltas_ns: Option<i64>,
     pub last_rejection: Option<(i64, String)>,
     pub requests: u64,
@@ -128,7 +131,8 @@ pub struct TargetStats {
     pub sent_bytes: u64,
     /// The last failure with its time, in nanoseconds since the epoch.
     pub last_error: Option<(i64, String)>,
-    /// The same of a failure that other nodes may not have, unless a request has succeeded since.
+    /// The time and text of the last failure that lay with this node and not with the target. The
+    /// next accepted request clears it.
     pub node_error: Option<(i64, String)>,
     pub last_success_ns: Option<i64>,
 }

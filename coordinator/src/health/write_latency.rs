@@ -1,22 +1,24 @@
 //! Measures how long a replica takes to store and sync a write.
 //!
-//! Only one write of the node is timed at a time, and the second shortest of the last few counts.
-//! So a single pause, which delays all writes in progress, does not look like a slow disk, and a
-//! single quick write does not look like a recovery.
+//! Only one write of the node is timed at a time. The reported latency is the second shortest of
+//! the last four. So a single pause, which delays all writes in progress, does not look like a slow
+//! disk, and a single quick write does not look like a recovery.
 
 use m3_io::time::Monotonic;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 const WRITES_KEPT: usize = 4;
-/// A write that has not ended after this time counts by itself: the disk hangs.
+/// If the timed write has run for this long, the disk hangs, and the write's age is reported as the
+/// latency.
 const HUNG_AFTER: Duration = Duration::from_secs(2);
 /// After this time without writes, the last ones say nothing about the disk.
 const VALID_FOR: Duration = Duration::from_secs(20);
 /// A peak is remembered for at least this long, and at most for twice as long.
 const PEAK_KEPT: Duration = Duration::from_secs(15);
 
-/// Times are those of [`Monotonic`], and 0 is none.
+/// Measures the latency of this node's writes. `begun` and `last_ended` are [`Monotonic`] times,
+/// where 0 means none.
 #[derive(Debug, Default)]
 pub(crate) struct WriteLatency {
     /// When the write began that is being timed.
@@ -27,7 +29,8 @@ pub(crate) struct WriteLatency {
 }
 
 impl WriteLatency {
-    /// Whether the write that begins is timed. If so, it must call [`Self::end`].
+    /// Starts timing a write, unless another is being timed. If this returns true, the caller must
+    /// call [`Self::end`] after the write.
     pub(crate) fn begin(&self, now: Monotonic) -> bool {
         self.begun.load(Relaxed) == 0
             && self.begun.compare_exchange(0, now.0.max(1), Relaxed, Relaxed).is_ok()
@@ -39,7 +42,8 @@ impl WriteLatency {
         self.last_ended.store(now.0, Relaxed);
     }
 
-    /// How long all recent writes but one took at least; `None` if there were too few.
+    /// The second shortest duration of the last four timed writes, or the age of a write that
+    /// hangs. `None` if there were too few recent writes.
     pub(crate) fn recent(&self, now: Monotonic) -> Option<Duration> {
         let age = |at: &AtomicU64| match at.load(Relaxed) {
             0 => None,

@@ -1,5 +1,6 @@
-//! A leader's turn at a job. It has every shard read by one replica, which has or merges the
-//! samples of a majority as for a query.
+//! A leader's turn at a downsampling or forwarding job. The leader has each shard read by one
+//! replica. As in a query, that replica first merges in the samples that a majority has and it
+//! lacks.
 
 use super::poll::Poll;
 use super::status::Schedule;
@@ -20,9 +21,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Bytes of series that a replica is to send another at once.
+/// The target size of the series that one replica sends to another for one batch of shards.
 const BYTES_AT_ONCE: u64 = 32 << 20;
-/// The estimated size of a series: of its labels, and of a minute of samples.
+/// For estimating the size of a series: the bytes of its labels, and of one minute of its samples.
 const LABEL_BYTES: u64 = 200;
 const MINUTE_BYTES: u64 = 16;
 
@@ -31,10 +32,10 @@ type Plan = (Option<Rc<Layout>>, Vec<ReadPart>);
 /// The results of a primary's cores, with the shards that they are of.
 type PartResults<T> = (Arc<ShardSet>, Vec<T>);
 
-/// This node while it leads.
+/// The state of this node while it leads one job of downsampling or forwarding.
 pub(crate) struct LeaderTurn<'a> {
     pub poll: Poll,
-    /// Nodes that are not read again.
+    /// The nodes that have failed during this turn, and are left out of its further reads.
     pub failed: BTreeSet<Arc<str>>,
     busy: Busy<'a>,
 }
@@ -42,7 +43,7 @@ pub(crate) struct LeaderTurn<'a> {
 /// Marks this node as busy for the others, until it is dropped.
 struct Busy<'a> {
     schedule: Schedule<'a>,
-    /// `None` for work beside the job, which does not make the node busy.
+    /// `None` for work that runs in parallel with the job, and does not mark the node as busy.
     permit: Option<Permit>,
 }
 
@@ -55,17 +56,19 @@ impl Drop for Busy<'_> {
 }
 
 impl<'a> LeaderTurn<'a> {
-    /// `None` if it is another node's turn.
+    /// Marks this node as busy with the job, and polls the other nodes. `None` if another node
+    /// leads.
     pub(crate) async fn claim(schedule: Schedule<'a>) -> Result<Option<Self>, WindowsError> {
         let busy = Busy { schedule, permit: Some(schedule.statuses.turn.acquire(1).await) };
-        // Before the poll: of two that claim at once, at least one sees the other.
+        // Set the flag before polling, so that if two nodes claim at once, at least one sees the
+        // other.
         schedule.statuses.change(schedule.resolution, |own| own.is_busy = true);
         let turn = Self { poll: schedule.poll().await?, failed: BTreeSet::new(), busy };
         Ok(turn.poll.may_lead().then_some(turn))
     }
 
-    /// A turn for work that runs beside the job and does not move its progress. `None` if another
-    /// node leads.
+    /// Like [`Self::claim`], for work that runs in parallel with the job and does not advance its
+    /// progress. It does not mark this node as busy. `None` if another node leads.
     pub(crate) async fn beside(schedule: Schedule<'a>) -> Result<Option<Self>, WindowsError> {
         let busy = Busy { schedule, permit: None };
         let turn = Self { poll: schedule.poll().await?, failed: BTreeSet::new(), busy };
@@ -91,7 +94,7 @@ impl<'a> LeaderTurn<'a> {
 
         loop {
             let planned_in = plan.0.as_ref().map(|layout| layout.topology.epoch());
-            // Without another replica there is nothing better than to wait.
+            // Watch for hung nodes only if there are other replicas to switch to.
             let is_replicated = plan.0.as_ref().is_some_and(|all| all.topology.is_replicated());
             let nodes = plan.1.iter().flat_map(|part| part.second.iter().chain([&part.primary]));
             let hung = schedule.find_hung(nodes.filter(|_| is_replicated).cloned().collect());
@@ -142,7 +145,7 @@ impl<'a> LeaderTurn<'a> {
             (shards, spawn_join(read))
         };
 
-        // All end before a failure counts, or they would run beside the next attempt.
+        // Wait for all parts even after a failure, or some would still run during the next attempt.
         let mut result = Ok(());
         for (shards, pending) in parts.into_iter().map(start).collect::<Vec<_>>() {
             let cores = pending.await.and_then(|of_node| {
@@ -164,8 +167,8 @@ impl<'a> LeaderTurn<'a> {
         self.plan(&self.all_shards()?, until_ns).map(drop)
     }
 
-    /// Plans the reads, always of a majority, whatever level queries have: what a window lacks is
-    /// missing for good.
+    /// Plans the reads of `shards`. They always use a majority of the replicas, whatever level
+    /// queries use, because a sample that a window misses is never added later.
     fn plan(&self, shards: &ShardSet, until_ns: i64) -> Result<Plan, WindowsError> {
         let Some(cluster) = self.busy.schedule.fetcher.cluster.get() else {
             let primary = Arc::clone(&self.poll.me);
@@ -186,7 +189,8 @@ impl<'a> LeaderTurn<'a> {
             unusable: not_met.unreachable.join(", "),
         })?;
 
-        // The storage nodes have one leader, which cannot do the work of all.
+        // In the aggregator tier, each shard's own leader reads it. The storage nodes have a single
+        // leader for all shards, so there the reads stay spread over the replicas.
         let parts = match cluster.is_aggregator() {
             true => self.poll.prefer_leaders(&layout.topology, &plan.parts, is_fit),
             false => plan.parts,
@@ -194,14 +198,15 @@ impl<'a> LeaderTurn<'a> {
         Ok((Some(layout), parts))
     }
 
-    /// A standalone node reads all its series as one shard.
+    /// The set of all shards. A standalone node treats all its series as one shard.
     pub(crate) fn all_shards(&self) -> Result<ShardSet, WindowsError> {
         let layout = self.busy.schedule.fetcher.cluster.get().map(|all| all.placed_layout());
         Ok(ShardSet::all(layout.transpose()?.map_or(1, |layout| layout.topology.shard_count())))
     }
 
-    /// `shards`, in the sets that are read one after the other, each halved `halvings` times. Other
-    /// cores and nodes are taken to have as many series as this one.
+    /// Splits `shards` into batches that are read one after the other, each with an estimated
+    /// [`BYTES_AT_ONCE`]. The batch size is halved `halvings` times. The estimate assumes that
+    /// every core has as many series as this one.
     pub(crate) fn slices(
         &self,
         shards: &ShardSet,
@@ -218,7 +223,7 @@ impl<'a> LeaderTurn<'a> {
         let count = ((1 + bytes / BYTES_AT_ONCE) << halvings).min(of.into());
         let mut slices = vec![ShardSet::new(of); count as usize];
         for shard in shards.iter() {
-            // Neighbors stay together, since they have different primaries.
+            // Adjacent shards have different primaries, so a batch of them spreads over the nodes.
             slices[(u64::from(shard) * count / u64::from(of)) as usize].insert(shard);
         }
 

@@ -1,8 +1,9 @@
-//! Range queries with a cached result: only their new steps are evaluated.
+//! Range queries that use the result cache: only the steps that are not cached are evaluated.
 //!
-//! Invariant: the response has the values, warnings and infos of an evaluation of the whole range.
-//! So the new steps are read from the namespaces that the whole range calls for, and cached steps
-//! are used only if they came from those, and retention hides none of their samples.
+//! Invariant: the response has the same values, warnings and infos as an evaluation of the whole
+//! range. So the new steps are read from the namespaces that would serve the whole range. Cached
+//! steps are used only if they came from those same namespaces, and if retention hides none of
+//! their samples.
 
 use super::QueryEngine;
 use crate::CoordinatorError;
@@ -20,7 +21,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Every request for a fragment carries the names of all metrics of its query.
+/// The most bytes of metric names by which a cached result's changes are tracked. Every request for
+/// a fragment carries all these names. A query with more is invalidated by changes of any metric.
 const METRICS_BYTES_MAX: usize = 1 << 10;
 
 impl QueryEngine {
@@ -36,7 +38,7 @@ impl QueryEngine {
             return self.evaluate_uncached(request, &[], permit).await;
         };
 
-        // Read before the query, since samples may arrive while it runs.
+        // Read the time before the query runs, since samples may arrive meanwhile.
         let cacheable_ms = self.cacheable_ms();
         let refresh = Refresh { request, key: &key, last_ms, cacheable_ms, permit };
         if let Some(kept) = cache.find(&key, request.start_ms)
@@ -52,7 +54,7 @@ impl QueryEngine {
         Ok(output)
     }
 
-    /// Caches the settled steps of a whole result.
+    /// Caches those steps of a complete result that are old enough.
     fn keep(
         &self,
         Refresh { request, key, last_ms, cacheable_ms, .. }: Refresh<'_>,
@@ -81,8 +83,10 @@ impl QueryEngine {
         }
     }
 
-    /// The namespaces from which the whole request would be read now. `None` if they are not those
-    /// of `origin`, or if retention hides samples in its range, since it hides more all the time.
+    /// The namespaces from which the whole request would be read now, if a result with this
+    /// `origin` may be cached or reused. `None` if those namespaces differ from the origin's. Also
+    /// `None` if retention hides samples in the range, since the result would then change as time
+    /// passes.
     fn sources_like(&self, request: &QueryRequest, origin: &Origin) -> Option<Vec<Vec<Source>>> {
         let is_for_m3 = self.fetcher.is_for_m3(&request.fetch).ok()?;
         let plan = self.plan(promql::parse(&request.text).ok()?, request, is_for_m3).ok()?;
@@ -103,7 +107,8 @@ impl QueryEngine {
             let from_ms = if reads_all_raw { i64::MIN } else { source.from_ms };
             let (from_ns, _) = ReadRange::of(fragment).of_source(source, sources, from_ms);
 
-            // Other nodes may have older samples than this one.
+            // Only a standalone node knows its oldest sample. In a cluster, other nodes may have
+            // older ones.
             let is_alone = self.fetcher.cluster.get().is_none();
             let extent = catalog.extents.get(&source.namespace).filter(|_| is_alone);
             let oldest_ns = extent.map_or(i64::MIN, |of| of.range_ns().map_or(i64::MAX, |ns| ns.0));
@@ -118,7 +123,8 @@ impl QueryEngine {
         now_ms.saturating_sub(CACHEABLE_AFTER.to_ms())
     }
 
-    /// Evaluates the steps after `known_ms`. If there are none, it only asks for changes.
+    /// Evaluates the steps after `known_ms`. If there are none, it only asks the storage for its
+    /// change counters, which show whether the cached result `kept` is still valid.
     async fn evaluate_after(
         &self,
         Refresh { request, key, last_ms, permit, .. }: Refresh<'_>,
@@ -156,7 +162,9 @@ impl QueryEngine {
         Ok(QueryOutput { value: Value::Matrix(Vec::new()), notes, cost })
     }
 
-    /// Evaluates the steps that follow the valid part of a cached result; `None` if it has none.
+    /// Builds the response from the still valid steps of the cached result `kept`, and an
+    /// evaluation of the steps after them. Updates the cache. `None` if the cached result cannot be
+    /// used.
     async fn refresh(
         &self,
         refresh: Refresh<'_>,
@@ -166,16 +174,20 @@ impl QueryEngine {
         let cache = &self.shared.results;
         let Some(sources) = self.sources_like(request, &kept.origin) else { return Ok(None) };
 
-        // Infos do not say which steps they are about, so new steps must confirm them.
+        // Infos do not say which steps caused them. So at least one step is evaluated again, and
+        // must raise the same infos.
         let mut known_ms = kept.end_ms;
         if !kept.infos.is_empty() {
             known_ms = known_ms.min(last_ms.saturating_sub(key.step_ms));
         }
 
-        // Only an evaluation tells the changes. Each round goes back by another one of a few ages.
+        // The change counters arrive only with an evaluation. If they show that cached steps are
+        // outdated, evaluate again from an earlier step. Changes are counted for only a few ages,
+        // so this ends after a few rounds.
         let mut output = loop {
             let output = self.evaluate_after(refresh, &kept, &sources, known_ms).await?;
-            // A subquery without a step in the new range has no fragment there.
+            // The new range may read other metrics: a subquery without a step in it has no
+            // fragment.
             let is_comparable =
                 output.cost.metrics == kept.metrics && output.cost.origin.sources == sources;
             match kept.valid_until(&output.cost.changes).filter(|_| is_comparable) {
@@ -215,7 +227,7 @@ impl QueryEngine {
         if let Some(end_ms) = end_ms
             && let Some(mut kept) = cache.take(key, &output.cost.changes)
         {
-            // Another core may have been faster.
+            // Another core may have extended the result meanwhile.
             if kept.end_ms == known_ms {
                 kept.extend(&new, request.start_ms, end_ms);
                 kept.cacheable_ms = cacheable_ms;
@@ -245,7 +257,7 @@ struct Refresh<'a> {
     key: &'a Key,
     /// The query's last step.
     last_ms: i64,
-    /// Steps up to here are settled.
+    /// Steps up to this time are old enough to be cached.
     cacheable_ms: i64,
     permit: ReadPermit,
 }
@@ -267,7 +279,8 @@ fn last_cacheable_step(
     Some(until_ms - (until_ms - start_ms) % step_ms)
 }
 
-/// The key of a request whose steps can be computed one by one, and its last step.
+/// The cache key of a request, and the time of its last step. `None` if the request must not use
+/// the cache, for example because its steps depend on its range.
 fn key(request: &QueryRequest, epoch: i64) -> Option<(Key, i64)> {
     let QueryRequest { text, start_ms, end_ms, fetch, .. } = request;
     let step_ms = request.step_ms.filter(|step| *step > 0)?;
@@ -281,7 +294,7 @@ fn key(request: &QueryRequest, epoch: i64) -> Option<(Key, i64)> {
 
     let steps = end_ms.checked_sub(*start_ms)?.div_euclid(step_ms);
     let last_ms = start_ms.checked_add(steps.checked_mul(step_ms)?)?;
-    // Room for calculations with steps.
+    // Make sure that adding two more steps cannot overflow.
     last_ms.checked_add(step_ms.checked_mul(2)?)?;
 
     let phase_ms = start_ms.rem_euclid(step_ms);
@@ -294,7 +307,8 @@ fn key(request: &QueryRequest, epoch: i64) -> Option<(Key, i64)> {
 }
 
 /// Whether a step's value may depend on the query's first or last step: through `@ end()`, or the
-/// functions that return the range or step. A text that only looks so is not cached either.
+/// functions that return the range or step. This only scans the text, so a false match, such as an
+/// `@` in a label value, also prevents caching.
 fn depends_on_range(text: &str) -> bool {
     // A comment may stand between a name and its parenthesis.
     let text = text.to_ascii_lowercase();

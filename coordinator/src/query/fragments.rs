@@ -20,21 +20,24 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// The fragments of one query that are in progress. Each takes turns and slots of links.
+/// The most fragments of one query that are read concurrently. Each takes time slices on the cores,
+/// and room on the connections to peers.
 const FRAGMENTS_AT_ONCE: usize = 16;
 
 /// The state of a fetch from this site's cores.
 struct Running<'a> {
     context: &'a ReadContext<'a>,
     origin: Origin,
-    /// For each fragment, whether it is read as planned, because narrowing could hide a warning.
+    /// For each fragment, whether it is read as originally planned. Otherwise it may be narrowed to
+    /// the series that can match the other side of a join, but narrowing could hide a warning.
     is_whole: Vec<bool>,
-    /// The changes that the owners had seen when they responded.
+    /// For the result cache: the change counters of the cores and nodes when they responded.
     changes: Changes,
 }
 
 impl QueryEngine {
-    /// The partial results of this site, and the changes of settled samples that they include.
+    /// The partial results of this site, and the change counters that the result cache validates
+    /// them by.
     pub(super) async fn fetch_local(
         &self,
         fragments: &[Fragment],
@@ -49,7 +52,7 @@ impl QueryEngine {
         }
 
         let fetched = reader.with_owners(fetch, async |owners| {
-            // What was fetched before a node failed is gone.
+            // This closure runs again if a node fails. Release the memory of the discarded attempt.
             let earlier_bytes = *earlier_bytes.get_or_insert(memory.left_bytes());
             memory.free_left(memory.left_bytes().saturating_sub(earlier_bytes));
 
@@ -189,7 +192,7 @@ impl QueryEngine {
     }
 }
 
-/// The result that a fragment waits for, if any.
+/// The partial results of the fragment that fragment `at` depends on; empty if there is none.
 pub(super) fn awaited<'a>(
     reads: &Reads,
     results: &'a [FragmentResult],
@@ -234,7 +237,8 @@ impl Running<'_> {
         self.context.reads.needs_floats(at) && !self.is_whole[at]
     }
 
-    /// Waits for the results of a fragment, and reads it again if it must not be narrowed.
+    /// Waits for the results of fragment `at`. If it was narrowed and its metric turns out to have
+    /// native histograms, it is read again in full, since those may raise annotations.
     async fn receive(
         &mut self,
         mut pending: Pending<FragmentResponse>,
@@ -274,8 +278,8 @@ impl Running<'_> {
         self.context.memory.free_left(responses.map(|response| response.held_bytes).sum());
     }
 
-    /// Accounts for the memory of other nodes' results, and notes the changes that the owners had
-    /// seen.
+    /// Counts the results of other nodes against the query's memory, and records the change
+    /// counters of all `nodes`.
     fn take(
         &mut self,
         mut nodes: Vec<NodeResults<FragmentResponse>>,
@@ -299,8 +303,8 @@ impl Running<'_> {
     }
 }
 
-/// How many series each core of each node may fetch, if together they found more than the limit and
-/// the result may be truncated.
+/// Checks the series that all cores found against the limits. If there are too many and the result
+/// may be truncated, returns how many series each core of each node may fetch in a second read.
 fn over_limit(
     nodes: &[NodeResults<FragmentResponse>],
     limits: &Limits,
@@ -317,7 +321,9 @@ fn over_limit(
     Ok(Some(nodes.iter().map(|node| node.responses.iter().map(&mut take).collect()).collect()))
 }
 
-/// Rejects a fetch that exceeds a limit, or returns to how many series it is truncated.
+/// Checks the `matched` series and their index `docs` against the limits. Returns `None` if they
+/// are within them. Otherwise fails, or returns the number of series to keep if truncating is
+/// allowed.
 pub(super) fn check_limits(
     matched: u64,
     docs: u64,

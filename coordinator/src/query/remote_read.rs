@@ -30,7 +30,7 @@ pub(super) struct RawRead {
     pub query: SeriesQuery,
     /// What a query needs besides the samples of the range.
     pub for_query: Option<QueryRead>,
-    /// Whether the series are taken for counters.
+    /// Whether the query treats the series as counters, as `rate` does.
     pub is_counter: bool,
 }
 
@@ -42,7 +42,8 @@ impl RawRead {
         query
     }
 
-    /// The read with an earlier start, if its range is too short to merge the series of sites.
+    /// This read, with its start moved back if its range is shorter than [`RANGE_MIN_MS`], which
+    /// merging the series of several sites needs.
     fn extended(&self) -> Self {
         let mut read = self.clone();
         let SeriesQuery { start_ms, end_ms, .. } = &mut read.query;
@@ -61,7 +62,8 @@ fn trim(query: &SeriesQuery, DetailedSeries { series, details }: &mut DetailedSe
     !(series.points.is_empty() && series.histograms.is_empty())
 }
 
-/// The warning of a node that has nothing for another site, since it does not ask its own remotes.
+/// The warning of a node with `remote_only` to another site that reads from it. The node serves no
+/// series of its own, and does not pass the read on.
 const ONLY_REMOTES: &str = "a site with coordinator.filter.read: remote_only was asked for its \
     own series. Sites do not pass reads on: list its remotes in place of it";
 
@@ -82,7 +84,8 @@ impl QueryEngine {
         time::timeout(fetch.timeout, work).await.unwrap_or(Err(CoordinatorError::Timeout))
     }
 
-    /// Runs a computation of [`slices`] in the turns of a read.
+    /// Runs `work`, which pauses regularly (see [`slices`]), in the time slices of the read's
+    /// tenant.
     pub(super) async fn in_turns<F: Future>(
         &self,
         context: &ReadContext<'_>,
@@ -115,7 +118,8 @@ impl QueryEngine {
             reads.push(RawRead { query, for_query, is_counter: false });
         }
 
-        // A Prometheus passes a site's read on to its own remotes, which may be that site.
+        // A read from another site must not fan out again, or it could loop: a Prometheus passes it
+        // on to its own remotes, which may include that site.
         let selectors = reads.iter().map(|read| read.query.matchers.as_slice());
         let sites = self.fetcher.sites(ReadKind::Series, selectors, context);
         let sites = sites.filter(|_| !is_from_site);
@@ -175,7 +179,8 @@ impl QueryEngine {
         let mut different = None;
         for ((all, read), extended) in found.iter_mut().zip(reads).zip(&extended) {
             let mut turn = self.node.turns().begin_for(context.memory.owner()).await;
-            // The sort is stable, so the sources of a series stay in their order.
+            // The sort is stable, so for equal labels this site's series stays first, then each
+            // remote's.
             turn.run(sort(all)).await;
             for one in std::mem::take(all) {
                 match all.last_mut().filter(|last| last.series.labels == one.series.labels) {
@@ -209,7 +214,8 @@ impl QueryEngine {
         Ok((found, notes))
     }
 
-    /// Reads this site's series, of those that match `part` or are results of its rules.
+    /// Reads this site's series. With `part`, it returns only the series that match it, and the
+    /// results of this site's recording and alerting rules.
     async fn read_local(
         &self,
         reads: &[RawRead],
@@ -287,8 +293,8 @@ impl QueryEngine {
         Ok((found, notes))
     }
 
-    /// Also returns whether a limit left series out, and what is missing because block files are
-    /// corrupt or gone.
+    /// Reads the series of one selector from this site. Also returns whether a limit left series
+    /// out, and warnings about block files that are corrupt or gone.
     async fn read_one(
         &self,
         request: ReadSeries,
@@ -342,7 +348,8 @@ impl QueryEngine {
     }
 }
 
-/// Rejects a read that exceeds a limit, or returns to how many series it is truncated.
+/// Checks a read against the limits. Returns `None` if it is within them. Otherwise fails, or
+/// returns the number of series to keep if truncating is allowed.
 fn series_kept(
     context: &ReadContext<'_>,
     matched: u64,
@@ -367,7 +374,8 @@ async fn sort(series: &mut Vec<DetailedSeries>) {
     slices::sort_by(series, |a, b| a.series.labels.cmp(&b.series.labels)).await;
 }
 
-/// Turns the details of sorted series into further series, and removes the labels in `strip`.
+/// Prepares sorted series for a remote read response: adds the extra series that encode their
+/// details (see [`details`]), and removes the labels in `strip`.
 async fn for_client(found: Vec<DetailedSeries>, strip: &[String]) -> Vec<Series> {
     let mut lists = Vec::new();
     let series = slices::collect(found.into_iter().map(|one| {

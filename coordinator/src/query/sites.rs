@@ -40,7 +40,8 @@ impl QueryEngine {
             CoordinatorError::Invalid(format!("the body is no request for fragments: {error}"))
         })?;
 
-        // The response to a remote read has the warning.
+        // A `remote_only` node declines. The other site then falls back to remote read, whose
+        // response has a warning that explains the problem.
         let Some(request) = request.filter(|_| !self.fetcher.reads_only_remotes()) else {
             return Ok((FragmentsResponse::declined(), Notes::default()));
         };
@@ -172,7 +173,8 @@ impl QueryEngine {
 
                 loop {
                     evaluation.push_some(series.labels.as_bytes(), &samples)?;
-                    // Each walk is allowed a share of the work, which is counted from here.
+                    // Reset the count of work, so that the next call gets a new allowance before it
+                    // pauses.
                     evaluation.take_work();
                     held.grow_to(evaluation.held_bytes())?;
                     if turn.is_over() {
@@ -218,7 +220,7 @@ async fn push_down(
         let mut limited = Vec::new();
 
         if let Some(FragmentsResponse { results, notes }) = &mut response {
-            // Texts are checked like those of any other response.
+            // Pass the warnings through `call`, which limits them as for any other response.
             warnings = std::mem::take(&mut notes.warnings);
             notes.limited.truncate(NOTES_MAX);
             notes.limited.retain_mut(|entry| {
@@ -240,8 +242,8 @@ async fn push_down(
     }
 }
 
-/// Decodes a response. How much memory that takes is not known before, so it is tried with twice as
-/// much until that is enough.
+/// Decodes a site's partial results. Their decoded size is not known in advance, so it reserves
+/// twice the body's size, and doubles the reservation until decoding succeeds.
 async fn decode_within_memory(
     fragments: &[Fragment],
     body: &[u8],
@@ -264,7 +266,7 @@ async fn decode_within_memory(
     Err(RemoteError::TooLarge(format!("partial results of over {PARTIALS_BYTES_MAX} bytes")))
 }
 
-/// The fragments for the series that match `part`.
+/// Copies of `fragments` that select only the series matching `part`.
 fn restricted<'a>(
     fragments: impl Iterator<Item = &'a Fragment>,
     part: Option<&Matcher>,

@@ -1,4 +1,5 @@
-//! Divides a read among the owners of data, and replaces the nodes that fail or are slow.
+//! Divides a read among its *owners*, the replicas chosen to serve it, and replaces the nodes that
+//! fail or are slow.
 
 use super::{Reader, Sharded};
 use crate::CoordinatorError;
@@ -77,7 +78,8 @@ impl Reader {
         loop {
             let layout = cluster.placed_layout_of(side)?;
             let plan = cluster.plan(&layout, level, &failed, self.plan_options(None));
-            // A replica that rejected the read may be about to adopt the same settings or epoch.
+            // Too few replicas are left. Wait and try all again: a replica that rejected the read
+            // may be about to get the same settings or placement as this node.
             if !plan.as_ref().is_ok_and(|plan| plan.not_met == 0)
                 && (!failed.is_empty() || cluster.is_settling())
                 && retries.next().await
@@ -101,7 +103,8 @@ impl Reader {
             let namespaces = cluster.node.catalog().namespaces_digest;
 
             match work(&Owners { reader, parts, level, failed: failed.clone() }).await {
-                // Other replicas get one attempt. If that fails too, the fault is not one node's.
+                // After a disk or bucket error, other replicas get one attempt. If that fails too,
+                // the fault does not lie with a single node.
                 Err(CoordinatorError::NodeFailed { node, why, cause })
                     if matches!(cause, Cause::Bucket | Cause::Disk) =>
                 {
@@ -121,7 +124,8 @@ impl Reader {
                 {
                     return Err(CoordinatorError::Timeout);
                 }
-                // The nodes are not at fault, and the next plan may need all of them.
+                // The placement has changed, so the nodes are not at fault. The next plan may need
+                // all of them.
                 Err(CoordinatorError::NodeFailed { why, .. })
                     if epoch != cluster.epoch_of(side) =>
                 {
@@ -185,7 +189,7 @@ impl Owners {
         Pending(Box::pin(ByNodes::new(owners, read).gather()))
     }
 
-    /// The last changes of settled samples that the owners know.
+    /// The owners' change counters, by which the result cache validates its entries.
     pub(crate) async fn last_changes(
         &self,
         limits: &RequestLimits,
@@ -194,7 +198,7 @@ impl Owners {
         Ok(Box::pin(ByNodes::new(self.clone(), read).gather()).await?.responses.concat())
     }
 
-    /// Reads all parts. Only peers can replace a slow node.
+    /// Reads all parts. In a cluster, slow parts are hedged; a standalone node just waits.
     async fn gather<H: Hedged>(
         &self,
         read: &H,
@@ -206,8 +210,8 @@ impl Owners {
         }
     }
 
-    /// Sends a request that every core of a node serves at once. If it fails, so does the node's
-    /// part.
+    /// Checks that `node` responds, with a trivial request. Errors are ignored, since a node that
+    /// fails the probe also fails its part of the read.
     async fn probe(&self, node: &Arc<str>) {
         if let Some(cluster) = &self.reader.cluster {
             let deadline = time::now().plus(cluster.levels().fetch_timeout);
@@ -246,8 +250,8 @@ impl Drop for CancelOnDrop {
 }
 
 impl<T: Send + 'static> Pending<T> {
-    /// Begins the read now, in a task of its own. That is a noticeable cost for a small query, so
-    /// it is only for reads that are awaited after another one.
+    /// Starts the read now, in its own task. A task is a noticeable cost for a small query, so use
+    /// this only for a read that is awaited after another read.
     pub(crate) fn spawn(self) -> Self {
         let (reply, result) = oneshot();
         let gate = Gate::new();
@@ -307,8 +311,8 @@ impl<R: Sharded> Hedged for ByShards<R> {
         let mut limits = self.limits.clone();
         let mut node = None;
         if is_substitute && reader.remote(&part.primary).is_none() {
-            // Like another node's result, it counts against the query's memory only once it is
-            // taken.
+            // A substitute may be discarded. So, like another node's result, it counts against the
+            // query's memory only once it is used.
             limits.budget =
                 Some(reader.shared.storage.queries_memory.begin_for(self.limits.owner().cloned()));
             node = Some(Arc::clone(&part.primary));
@@ -333,7 +337,8 @@ impl<R: Sharded> Hedged for ByShards<R> {
 
     fn substitutes(&self, late: &[ReadPart], slow: &Nodes) -> Option<Vec<ReadPart>> {
         if self.series_max.is_some() {
-            // The quotas are for the cores that have counted their series a moment ago.
+            // Do not hedge: the limits are for exactly the cores that have just counted their
+            // series.
             return None;
         }
 
@@ -352,7 +357,8 @@ struct ByNodes<F> {
     owners: Owners,
     /// The plan of the owners, or that of the substitutes once there are any.
     plan: RefCell<Rc<[ReadPart]>>,
-    /// Reads a node, the primary of its argument. The second replicas make a quorum with it.
+    /// Reads from the primary of the given part. The part's second replicas form a quorum with that
+    /// node.
     read: F,
 }
 
@@ -361,8 +367,9 @@ impl<T, F: AsyncFn(ReadPart) -> Result<T, ReadError>> ByNodes<F> {
         Self { plan: RefCell::new(Rc::clone(&owners.parts)), owners, read }
     }
 
-    /// The other replicas of one shard that `node` is read for. A deletion is acknowledged for all
-    /// shards, so the quorum of any shard knows it.
+    /// The other replicas that form a quorum with `node` for one of its shards. `node` applies
+    /// their deletions before it reads. A deletion is acknowledged by a quorum of every shard, so
+    /// any one quorum knows it.
     fn quorum_with(&self, node: &Arc<str>) -> Vec<Arc<str>> {
         let plan = self.plan.borrow();
         let quorums = plan.iter().map(|part| nodes_of([part]));
@@ -390,7 +397,9 @@ impl<T, F: AsyncFn(ReadPart) -> Result<T, ReadError>> Hedged for ByNodes<F> {
         self.owners.avoid(slow);
     }
 
-    /// Mostly none, because the nodes that have responded are enough for the level.
+    /// One part for each node that the plan without the `slow` nodes needs, and that has not
+    /// responded yet. The list is usually empty, because the nodes that have responded meet the
+    /// consistency level.
     fn substitutes(&self, late: &[ReadPart], slow: &Nodes) -> Option<Vec<ReadPart>> {
         let plan = self.owners.plan_without(slow, None)?;
         let needed = nodes_of(&plan);

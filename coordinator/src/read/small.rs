@@ -1,9 +1,9 @@
-//! Instant queries of few samples, which cost less on one replica than divided among all
-//! (decision 0034).
+//! Instant queries of few samples, which cost less on one replica than divided among all (decision
+//! 0034).
 //!
-//! Such a query is evaluated on the replica that has received it, and its selectors share the
-//! digest of the second replica. Its size is not known beforehand, so each core remembers which
-//! selectors were small the last time.
+//! Such a query is evaluated on the replica that has received it, and all its selectors share one
+//! comparison of journals (a *digest*) with the second replica. Its size is not known beforehand,
+//! so each core remembers which selectors were small the last time.
 
 use crate::rpc::{JournalDigest, ReadError};
 use m3_dbnode::read_range::ReadRange;
@@ -16,9 +16,10 @@ use std::hash::BuildHasher;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// The labels and samples of a small selector: about 2,000 series over five minutes.
+/// A selector is small if its labels and samples take at most this many bytes: about 2,000 series
+/// over five minutes.
 const BYTES_MAX: u64 = 1 << 20;
-/// A core that knows more selectors forgets them all.
+/// The most small selectors that a core remembers. At this number, it forgets them all.
 const SELECTORS_MAX: usize = 1 << 15;
 
 /// The selectors that have read few samples the last time, by their hashes.
@@ -32,7 +33,8 @@ fn hash_of(fragment: &Fragment) -> u64 {
 }
 
 impl SmallSelectors {
-    /// `None` unless all fragments are expected to be small.
+    /// The state for reading `fragments` as a small query; `None` unless all of them were small the
+    /// last time.
     pub(crate) fn read_of(&self, fragments: &[Fragment]) -> Option<SmallRead> {
         let known = self.0.borrow();
         if !fragments.iter().all(|fragment| known.contains(&hash_of(fragment))) {
@@ -44,7 +46,7 @@ impl SmallSelectors {
         Some(SmallRead { range_ns, digests: RefCell::default() })
     }
 
-    /// Takes note that a fragment has read so many bytes on all nodes.
+    /// Records whether `fragment` is small, from the `bytes` that it has just read on all nodes.
     pub(crate) fn note(&self, fragment: &Fragment, bytes: u64) {
         let mut known = self.0.borrow_mut();
         if bytes > BYTES_MAX {
@@ -59,10 +61,12 @@ impl SmallSelectors {
     }
 }
 
-/// A digest that one fragment reads, while the others wait for it.
+/// A second replica's digest, shared by the fragments of a query. The first fragment requests it
+/// while the others wait.
 struct SharedDigest {
     turn: Semaphore,
-    /// The inner `None` says that the samples have to be merged.
+    /// `None` until the digest is read. `Some(None)` means that the replica's samples must be
+    /// merged.
     result: RefCell<Option<Option<JournalDigest>>>,
 }
 
@@ -71,19 +75,21 @@ type DigestKey = (Arc<str>, Vec<Period>);
 
 /// One attempt of a small query.
 pub(crate) struct SmallRead {
-    /// The time that all its fragments read.
+    /// The time range that covers all fragments of the query.
     range_ns: (i64, i64),
     digests: RefCell<BTreeMap<DigestKey, Rc<SharedDigest>>>,
 }
 
 impl SmallRead {
-    /// The same query without its digests, which hold only for one placement.
+    /// The state for another attempt of the same query. Digests are dropped, since they are valid
+    /// for only one placement.
     pub(crate) fn restarted(&self) -> Self {
         Self { range_ns: self.range_ns, digests: RefCell::default() }
     }
 
-    /// The digest of `node` for at least `periods`. It was read after the query began, so it covers
-    /// every write that was acknowledged before.
+    /// The digest of `node` for at least `periods`. Only the query's first call for it runs `read`.
+    /// Sharing is safe because the digest is read after the query began, and so covers every write
+    /// acknowledged before the query.
     pub(crate) async fn digest(
         &self,
         node: &Arc<str>,

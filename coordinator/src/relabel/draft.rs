@@ -8,7 +8,8 @@ use m3_metric::labels::{is_canonical, write_label};
 use m3_metric::{LabelError, Labels};
 use std::borrow::Cow;
 
-/// What a label counts beside its name and value. It bounds their number.
+/// The bytes counted for each label besides its name and value. So the limit on bytes also limits
+/// the number of labels.
 const LABEL_BYTES: usize = 128;
 
 #[derive(Clone)]
@@ -40,7 +41,8 @@ impl<'a> Draft<'a> {
             is_set: false,
         }));
 
-        // Raw labels may be larger from the start, and a `labelmap` copies them.
+        // A target's labels may exceed the usual limit from the start, and `labelmap` may copy them
+        // all.
         let bytes = all.iter().map(Label::bytes).sum();
         Self { labels: all, bytes, bytes_max: WORKING_BYTES_MAX.max(2 * bytes) }
     }
@@ -105,7 +107,7 @@ impl<'a> Draft<'a> {
         self.iter().for_each(|(name, value)| write_label(&mut block, name, value));
         match is_canonical(&block) {
             true => Ok(Labels::from_canonical(&block)),
-            // This is slower, and says what is wrong.
+            // This constructor is slower, but its error says what is wrong.
             false => Labels::from_pairs(self.iter().map(|(name, value)| (name, &**value))),
         }
     }

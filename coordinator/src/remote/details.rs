@@ -1,9 +1,11 @@
-//! What a site's remote read has beyond the protocol: that it comes from a site, and the start
-//! timestamps and resolutions that a query needs.
+//! Extends Prometheus' remote read between m3ring sites. A request can say that it comes from a
+//! site, and a response can carry *details*: the start timestamps, resolutions and delta points
+//! that a query needs.
 //!
-//! Both are written in the protocol's own terms, so that any server accepts them, and a Prometheus
-//! passes them on to its own remotes. A request has a matcher that every series satisfies. In the
-//! response, a series with details is followed by series with one more label, which list them.
+//! Both use only what the protocol already has, so that any server accepts them, and a Prometheus
+//! passes them on to its own remotes. The request gets a `!=` matcher that every series satisfies,
+//! such as `__m3ring_fanout__!="samples,resolutions"`. In the response, the details of a series are
+//! the samples of extra series, which have its labels plus `__m3ring_details__`.
 
 use super::SeriesQuery;
 use super::merge::DetailedSeries;
@@ -16,18 +18,20 @@ use m3_metric::{Labels, MatchOp, Matcher};
 use m3_query::resolution::VALID_FOR;
 use std::collections::BTreeMap;
 
-/// The label of the request's matcher. Its value has words for what is wanted.
+/// The label of the matcher that marks a site's request. The matcher's value is a comma-separated
+/// list of what the site wants.
 const REQUEST_LABEL: &str = "__m3ring_fanout__";
 const SAMPLES: &str = "samples";
 const RESOLUTIONS: &str = "resolutions";
 const STARTS: &str = "starts";
-/// The stored times of deltas, in nanoseconds where a series has milliseconds.
+/// The kind of detail that lists the stored times of single delta points. The timestamps of that
+/// list are nanoseconds, not milliseconds.
 const POINTS: &str = "points";
 const AHEAD: &str = "ahead";
 /// The label of a series that lists [`RESOLUTIONS`], [`STARTS`] or [`POINTS`].
 const DETAIL_LABEL: &str = "__m3ring_details__";
 
-/// The matcher that marks a read of a site.
+/// The matcher that marks a remote read as coming from a site, and says which details it wants.
 pub(crate) fn marker(for_query: Option<QueryRead>) -> Matcher {
     let mut words = vec![SAMPLES];
     if let Some(QueryRead { reach, uses_starts }) = for_query {
@@ -50,7 +54,8 @@ fn wants(query: &SeriesQuery, word: &str) -> bool {
     markers.any(|marker| marker.value.split(',').any(|one| one == word))
 }
 
-/// What the query of another site needs besides the samples of its range.
+/// Decodes the marker of another site's `query`: what it needs besides the samples in its range.
+/// `None` if it wants only those samples.
 pub(crate) fn wanted_by(query: &SeriesQuery) -> Option<QueryRead> {
     let reach = ReadRange {
         range_ns: range_ns(query.start_ms, query.end_ms),
@@ -60,8 +65,9 @@ pub(crate) fn wanted_by(query: &SeriesQuery) -> Option<QueryRead> {
     wants(query, RESOLUTIONS).then(|| QueryRead { reach, uses_starts: wants(query, STARTS) })
 }
 
-/// The times that a response may have of a series. A downsampled sample counts beyond its time,
-/// and so does a delta.
+/// The first and last time of the samples that a response may have for a series. That is wider than
+/// the query's range for downsampled series and for deltas, whose samples affect steps beyond their
+/// own time.
 pub(crate) fn times_of(
     query: &SeriesQuery,
     labels: &Labels,
@@ -79,7 +85,7 @@ pub(crate) fn times_of(
     )
 }
 
-/// The series that list the details of one.
+/// The extra series that carry the details of a series in a response.
 pub(crate) fn encode(DetailedSeries { series, details }: &DetailedSeries) -> Vec<Series> {
     let last_ms = series.points.last().map_or(0, |(ms, _)| *ms);
     let mut resolutions = details.resolutions.clone();

@@ -1,10 +1,11 @@
 //! One read's requests to other sites: which sites are asked for what, how long they may take, and
 //! what happens if one fails.
 //!
-//! A site that owns some values of a label is asked for these only, and all others leave them out.
-//! A site is not asked for a selector that rules out all of its series.
+//! A site may *own* some values of a label, such as `region="eu"`. It is then asked only for the
+//! series with those values, and all other sites leave those series out. A site is not asked for a
+//! selector that cannot match any of its series.
 //!
-//! Invariant: of a site that fails, nothing is used.
+//! Invariant: no data is used from a site whose request fails.
 
 use super::details;
 use super::merge::{DetailedSeries, add_samples, retain};
@@ -56,12 +57,13 @@ pub(crate) struct AskedSite<'a> {
     pub remote: &'a Remote,
     /// Selects the series that the site answers for; `None` is all.
     pub part: Option<Matcher>,
-    /// The numbers of the selectors that it is asked for.
+    /// The indexes of the read's selectors that this site is asked for.
     pub selectors: Vec<usize>,
     pub deadline: Monotonic,
 }
 
-/// What the requests of a read leave behind besides their results.
+/// The warnings, trace spans and memory reservations that a read's requests to other sites have
+/// produced.
 #[derive(Default)]
 struct Report {
     notes: Notes,
@@ -71,7 +73,8 @@ struct Report {
 
 /// The results of a read at all sites.
 pub(crate) struct Gathered<L, R> {
-    /// Of this site. A second one covers the series of owners that failed.
+    /// The result of this site. If remotes that own series have failed, a second result has this
+    /// site's copies of those series.
     pub local: Vec<L>,
     /// Of the remotes that responded, in the order of the configuration, each with the numbers of
     /// its selectors.
@@ -88,7 +91,8 @@ impl Remotes {
 
         for (number, selector) in selectors.iter().enumerate() {
             let of_label: Vec<_> = selector.iter().filter(|m| m.name == label).cloned().collect();
-            // The read itself reports a matcher that does not compile.
+            // A matcher that does not compile is treated as matching here. The read itself reports
+            // it.
             let compiled = Matchers::compile(&of_label).ok();
             let may_match = |value: &String| {
                 let labels = Labels::from_pairs([(label, value.as_str())]).ok();
@@ -109,7 +113,8 @@ impl Remotes {
 
         each.map(|(remote, selectors)| {
             let options = &remote.options;
-            // The read needs time to name the site in its error, or to go on without it.
+            // A site gets less than the remaining time, so that the read can still name the site in
+            // its error, or finish without it.
             let share = match options.error_behavior {
                 ErrorBehavior::Fail => left - left / 20,
                 ErrorBehavior::Warn => left - left / 4,
@@ -216,7 +221,8 @@ impl<'a> SiteFanOut<'a> {
         Ok((gathered, failed))
     }
 
-    /// Whether the error only says that the site lacks a namespace that it need not have.
+    /// Whether the error only says that the site lacks the requested namespace, and the read allows
+    /// that.
     fn is_absence(&self, error: &RemoteError) -> bool {
         self.limits.may_lack_storage
             && matches!(error, RemoteError::Status { code: ErrorCode::NoPolicy, .. })
@@ -233,8 +239,8 @@ impl<'a> SiteFanOut<'a> {
         let remote = asked.remote;
         let begun = time::now();
 
-        // A response that grows too large must not make the work of other sites fail. So it has an
-        // account of its own until it is complete.
+        // Count the response in a separate memory account until it is complete. If it grows too
+        // large, only this request fails, and not those to other sites.
         let account = self.storage.queries_memory.begin().hold();
         let budget = Arc::clone(self.storage.memory.budget());
         let call = RemoteCall::new(asked.deadline, self.limits.clone(), account, budget);
@@ -270,8 +276,9 @@ impl<'a> SiteFanOut<'a> {
         Ok(reply.value)
     }
 
-    /// Reads the raw series that a site has of those `queries` that it is asked for. Each series is
-    /// there once, matches, and has samples within the range only.
+    /// Reads raw series from a site, with one result for each of the `queries` that `asked`
+    /// selects. The results are checked: each series appears once, matches its query, and has only
+    /// samples that the query asked for.
     pub(crate) async fn read(
         &self,
         asked: &AskedSite<'_>,
@@ -299,7 +306,7 @@ impl<'a> SiteFanOut<'a> {
                 let kept = checked(pieces, query, matchers).await;
                 let series = kept.map_err(|error| RemoteError::TooLarge(error.to_string()))?;
 
-                // Prometheus does not know the header with the limit.
+                // Enforce the limit here too, since Prometheus ignores the header that carries it.
                 if series.len() as u64 >= series_max
                     && self.limits.require_exhaustive != Some(false)
                 {
@@ -365,7 +372,8 @@ async fn checked(
         }
         match all.last_mut().filter(|last| last.labels == piece.labels) {
             Some(last) => {
-                // That takes as long as the series is, for each piece.
+                // Merging a piece takes time in proportion to the whole series, so yield after
+                // each.
                 add_samples(last, piece);
                 yield_now().await;
             }
@@ -380,12 +388,13 @@ async fn checked(
     Ok(all.into_iter().map(with_details).collect())
 }
 
-/// The matcher for the series that some remotes own, or for all others; `None` if they own none.
+/// With `is_owned`, a matcher for the series that `remotes` own; without it, a matcher for all
+/// other series. `None` if they own none.
 fn owned_by<'a>(remotes: impl IntoIterator<Item = &'a Remote>, is_owned: bool) -> Option<Matcher> {
     let owns: Vec<_> = remotes.into_iter().filter_map(|one| one.options.owns.as_ref()).collect();
     let label = &owns.first()?.label;
     let values: Vec<&String> = owns.iter().flat_map(|owns| &owns.values).collect();
-    // Of a Prometheus whose external labels are unknown, only equality finds them.
+    // Prefer an equality matcher: Prometheus matches its external labels only against those.
     if let [value] = values[..] {
         let op = if is_owned { MatchOp::Equal } else { MatchOp::NotEqual };
         return Some(Matcher::new(op, label, value));
@@ -395,7 +404,7 @@ fn owned_by<'a>(remotes: impl IntoIterator<Item = &'a Remote>, is_owned: bool) -
     Some(Matcher::new(op, label, any_of(values.into_iter().map(String::as_str))))
 }
 
-/// A text as an HTTP header may have it.
+/// `text`, shortened and reduced to printable ASCII, so that it fits into an HTTP header.
 fn header_text(text: &str) -> String {
     let visible = |c: char| if c.is_ascii_graphic() || c == ' ' { c } else { '?' };
     text.chars().take(NOTE_CHARS_MAX).map(visible).collect()

@@ -1,9 +1,9 @@
 //! Merges the samples that several sites have of one series.
 //!
-//! Sites may have copies of the same samples, or their own scrapes of one target. Interleaving the
-//! latter would show counter resets and count every stretch of time twice. So the first source
-//! counts wherever it has samples, and a later one only before, after and in its gaps. Deltas are
-//! not scraped, so all of them count, and copies once.
+//! Sites may have copies of the same samples, or may each scrape the same target. Interleaving two
+//! scrapes would show false counter resets, and count every stretch of time twice. So the first
+//! source is used wherever it has samples. A later source only fills the time before it, after it,
+//! and in its gaps. Deltas are different: all distinct deltas are added up, and copies count once.
 
 mod deltas;
 
@@ -58,8 +58,8 @@ pub(crate) fn merge(first: &mut DetailedSeries, later: DetailedSeries, is_counte
     let stretches: Vec<&[Live]> = own.chunk_by(is_continuous).collect();
     let is_own_scrape = is_own_scrape(&stretches, &other);
 
-    // The range of a read cuts off the first source's next sample, which is due within an interval.
-    // That is no reason to change to another scrape.
+    // Keep a separate scrape out for one interval around the first source's samples. The range of
+    // the read may just have cut off the first source's next sample, which is no reason to switch.
     let margin_ms = if is_own_scrape { interval_ms.min(INTERVAL_MAX_MS) - 1 } else { 0 };
     let covered = cover(&mut first.series, (&stretches, &other), margin_ms);
     debug_assert!(covered.is_sorted_by_key(|range| *range.end()), "covered ranges ascend");
@@ -86,8 +86,9 @@ pub(crate) fn merge(first: &mut DetailedSeries, later: DetailedSeries, is_counte
     are_different
 }
 
-/// Whether each sample of one source that can be compared is far from the other source's samples
-/// around it, by more than a wrong clock explains.
+/// Whether two sources have unrelated counters under the same labels. That is so if every
+/// comparable sample of `own` is far from the values of `other` around its time, by more than a
+/// clock difference could explain.
 fn are_different_counters(own: &[Live], other: &[Live]) -> bool {
     let is_far = |(time_ms, value): &Live| {
         let next = other.partition_point(|(ms, _)| ms < time_ms);
@@ -127,20 +128,22 @@ fn median_step_ms(samples: &[Live]) -> Option<i64> {
     Some(*steps.select_nth_unstable(middle).1)
 }
 
-/// The first source's scrape interval. Few samples say little about it, so the other source's
-/// interval limits it.
+/// The scrape interval of the first source (`own`). A few samples far apart would suggest too long
+/// an interval, so it is capped at the larger of the other source's interval and
+/// [`INTERVAL_MAX_MS`].
 fn interval_of(own: &[Live], other: &[Live]) -> i64 {
     let other_ms = median_step_ms(other).unwrap_or(1);
     median_step_ms(own).map_or(other_ms, |own_ms| own_ms.min(other_ms.max(INTERVAL_MAX_MS))).max(1)
 }
 
-/// Whether the other source has scraped the series at the same time as the first one, and has no
-/// copy of its samples.
+/// Whether the `other` source has its own scrape of the series, and not a copy: during one of the
+/// first source's `stretches`, it has a sample that the first source lacks.
 fn is_own_scrape(stretches: &[&[Live]], other: &[Live]) -> bool {
     let interval_ms = median_step_ms(other).filter(|ms| *ms >= INTERVAL_MIN_MS).unwrap_or(0);
     let reach_ms = interval_ms.min(INTERVAL_MAX_MS) * 3 / 4;
     stretches.iter().any(|stretch| {
-        // A single sample overlaps a scrape that is closer to it than its own next sample.
+        // A stretch of one sample has no length. It overlaps the other scrape if that has a sample
+        // within three quarters of an interval.
         let reach_ms = if stretch.len() == 1 && !has(other, &stretch[0]) { reach_ms } else { 0 };
         let from_ms = stretch[0].0.saturating_sub(reach_ms);
         let until_ms = stretch[stretch.len() - 1].0.saturating_add(reach_ms);
@@ -149,8 +152,9 @@ fn is_own_scrape(stretches: &[&[Live]], other: &[Live]) -> bool {
     })
 }
 
-/// The times for which the first source counts, ascending. Removes a stale marker after a stretch
-/// if the other source has seen the series since, because it has not ended then.
+/// The time ranges in which the first source is used, ascending: its gapless `stretches`, widened
+/// by `margin_ms`. Also removes from `series` the stale markers after a stretch if the `other`
+/// source had a sample before them, since the series did not end there.
 fn cover(
     series: &mut Series,
     (stretches, other): (&[&[Live]], &[Live]),
@@ -186,7 +190,8 @@ fn resolution_at(resolutions: &[(i64, i64)], time_ms: i64) -> i64 {
     resolutions.get(at).map_or(0, |(_, resolution_ms)| *resolution_ms)
 }
 
-/// Gives the `added` samples of a merged series the details that their source has of them.
+/// Copies the start timestamps and resolutions of the `added` samples from their source, `later`,
+/// into `merged`.
 fn add_details(merged: &mut DetailedSeries, later: &SeriesDetails, added: &[Live]) {
     let DetailedSeries { series, details } = merged;
     details.starts.extend(later.starts.iter().filter(|(ms, _)| has_time(added, *ms)));
@@ -206,7 +211,8 @@ fn add_details(merged: &mut DetailedSeries, later: &SeriesDetails, added: &[Live
     details.resolutions = resolutions;
 }
 
-/// Adds the samples of `more`. Of two at the same time, that of `more` stays.
+/// Adds the samples of `more` to `series`. If both have a sample at the same time, that of `more`
+/// wins.
 pub(crate) fn add_samples(series: &mut Series, mut more: Series) {
     let mut taken: Vec<i64> = times(&more).collect();
     if taken.is_empty() {
@@ -240,8 +246,8 @@ fn live_samples(series: &Series) -> Vec<Live> {
     all
 }
 
-/// A counter's increase between two times, by the samples around them or nearest to them; `None` if
-/// it was reset.
+/// Estimates a counter's increase between two times, from the `samples` around them or nearest to
+/// them. `None` if the counter was reset there, or has fewer than two samples.
 fn increase_between(samples: &[Live], (from_ms, to_ms): (i64, i64)) -> Option<f64> {
     let last = samples.len().checked_sub(1).filter(|last| *last > 0)?;
     let begin = samples.partition_point(|(ms, _)| *ms <= from_ms).saturating_sub(1).min(last - 1);
@@ -252,8 +258,10 @@ fn increase_between(samples: &[Live], (from_ms, to_ms): (i64, i64)) -> Option<f6
     is_rising.then_some((samples[end].1 - samples[begin].1) * share)
 }
 
-/// Hides that a counter falls where its source changes, or jumps if the counters `are_different`:
-/// the samples from `to_ms` on are shifted, up to their next reset.
+/// Makes a counter continuous where its source changes between `from_ms` and `to_ms`. If it falls
+/// there, or if the sources `are_different` counters, the samples from `to_ms` up to the next reset
+/// are shifted so that it grows by `increase`. For example, 100 followed by 98 and 103, with an
+/// increase of 5, becomes 100, 105 and 110.
 fn continue_counter(
     series: &mut Series,
     (from_ms, to_ms): (i64, i64),

@@ -1,8 +1,9 @@
-//! Bootstrap: a node restores from its peers what it has lost.
+//! Bootstrap: a node restores from its peers the data that it has lost.
 //!
-//! An acknowledged sample may have been on this node and on any one other. So it pulls from *all*
-//! other owners, also from one that a freeze keeps from serving. That includes those that have lost
-//! data themselves: they give what is left, and two such nodes would otherwise wait for each other.
+//! An acknowledged sample may have been stored only on this node and on any one other replica. So
+//! the node pulls from *all* other replicas of its shards, including replicas that a shard move has
+//! frozen. It also pulls from replicas that have lost data themselves. They give what they have
+//! left; otherwise two such nodes would wait for each other.
 
 use super::Replica;
 use super::loss::Losses;
@@ -85,7 +86,8 @@ impl Replica {
         let cluster = &self.cluster;
         let layout = cluster.placed_layout()?;
         let topology = &layout.topology;
-        // The finish of a frozen shard that this node joins may be on its way to etcd.
+        // Include frozen shards that are moving to this node: the move may have finished without
+        // this node knowing it yet.
         let is_own =
             |one: &ShardReplica| cluster.is_me(&one.instance) && (one.holds() || one.is_frozen);
         let own =
@@ -124,14 +126,15 @@ impl Replica {
         }
         for core in cores {
             self.pull_backlog(&core, &backlog, Blocks::All).await?;
-            // After the pull, whose reads may have found the corruption.
+            // Ask for corrupt blocks after the pull, since its reads may be what finds them.
             let blocks = self
                 .call(&core, ListBlocks { with_hidden: true, divides_periods: true })
                 .await?
                 .corrupt;
             corrupt.push((core.node.id, blocks));
         }
-        // A job recomputes the series of all cores, whichever core has recorded it.
+        // Only core 0 imports the peers' pending recomputations of windows. Such a job covers the
+        // series of all cores, whichever core holds it.
         if backlog.is_everything && cluster.port.core() == CoreId::FIRST {
             let sources = owners.iter().map(|(node, _)| &node.id).collect();
             self.import_late(sources).await?;

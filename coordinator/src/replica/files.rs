@@ -1,11 +1,13 @@
-//! Fetches the block files of peers, so that the pull that follows finds little (decision 0042).
+//! Copies whole block files from peers, so that the sample-by-sample pull that follows has little
+//! left to do (decision 0042).
 //!
-//! A core goes through the file groups of a peer, and has each that it lacks fetched by the core of
-//! its own node that keeps files of that shard range. So a group is fetched once for the node,
-//! and every core waits for all groups that have series of it.
+//! A *group* is the files of one block that have the same shard range. Each core goes through a
+//! peer's groups that may contain its series. It hands each missing group to the local core that
+//! keeps the files of that shard range, and waits for it. So the node fetches each group only once.
 //!
-//! Invariant: nothing here is needed for completeness, except that [`Replica::received_blocks`]
-//! names no block of which the peer has more.
+//! Invariant: this is only an optimization, since the pull copies whatever is missing. The
+//! exception is [`Replica::received_blocks`], which the pull skips: it must never list a block of
+//! which the peer has more samples.
 
 use super::Replica;
 use crate::cluster::layout::Member;
@@ -24,18 +26,20 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// The most pieces of one group that are requested and not written yet.
+/// The most pieces (byte ranges of files) of one group that are requested but not yet written.
 const PIECES_IN_FLIGHT: usize = 8;
 /// The most groups that a core fetches at a time, each from another peer.
 const GROUPS_AT_ONCE: usize = 4;
 
 /// A core's transfers of block files.
 pub(super) struct Fetches {
-    /// The blocks that are being fetched. Another peer may have the same shards.
+    /// The blocks that are being fetched. A block is fetched from one peer at a time, since another
+    /// peer may offer the same shards.
     blocks: RefCell<BTreeSet<Period>>,
     block_done: Notify,
     groups: Semaphore,
-    /// Held while an owner restores its files. Catch-up and bootstrap would count them twice.
+    /// Held while files are fetched for a catch-up or a bootstrap. If both ran at once, they would
+    /// count the same files twice in `bytes_left`.
     restoring: Semaphore,
     pub(super) bytes_left: Cell<u64>,
 }
@@ -54,7 +58,8 @@ impl Default for Fetches {
     }
 }
 
-/// A group to fetch, whose estimated size counts as left until this is dropped.
+/// A group of files that is yet to be fetched. Its estimated size is part of the bytes `left` until
+/// this value is dropped.
 struct Planned<'a> {
     from: &'a PeerCore,
     group: FileGroup,
@@ -81,8 +86,8 @@ pub(crate) fn peer_of(source: &FileSource) -> PeerCore {
 }
 
 impl Replica {
-    /// Takes the deletions of peers, and the block files of their shards that this core lacks. Of
-    /// a shard that several have, the first one sends the files.
+    /// Applies the deletions of `peers`, and fetches their block files that this core lacks. If
+    /// several peers have a shard, the first of them sends its files.
     pub(super) async fn fetch_files(&self, peers: &[PeerCore]) -> Result<(), ReplicaError> {
         let _one = match peers.iter().all(|peer| peer.is_move) {
             true => None,
@@ -123,7 +128,8 @@ impl Replica {
         Ok(groups)
     }
 
-    /// Estimates what this core will write of each group, after those of the peers `before`.
+    /// Estimates how many bytes this core will fetch of each group of the peer `from`. Shards that
+    /// the peers `before` it provide are not counted.
     fn plan_groups<'a>(
         &'a self,
         from: &'a PeerCore,
@@ -150,7 +156,8 @@ impl Replica {
         groups.into_iter().map(plan).collect()
     }
 
-    /// The peer's shards of which this core lacks most samples in a group. The pull gets the rest.
+    /// The shards of a peer's group that are worth fetching as files: those of which this core has
+    /// less than half of the samples. The other shards are left to the pull.
     async fn lacking_shards(
         &self,
         from: &PeerCore,
@@ -194,8 +201,9 @@ impl Replica {
         Ok(lacking)
     }
 
-    /// Fetches some shards of a group whose range this core keeps, and has all cores install them.
-    /// Must run to its end.
+    /// Fetches the `wanted` shards of a group, on the core that keeps its shard range, and has all
+    /// cores concerned install the files. The future must not be dropped early, or the block would
+    /// stay locked.
     pub(super) async fn fetch_group(
         self: &Rc<Self>,
         (source, group, wanted): (FileSource, FileGroup, Arc<ShardSet>),
@@ -227,7 +235,8 @@ impl Replica {
         fetched
     }
 
-    /// Writes the files with `wanted` to disk; `None` if that is left to the pull.
+    /// Downloads files with the `wanted` shards of a group, and writes them to disk. `None` if no
+    /// files were received, so that the pull must copy the samples.
     async fn receive_group(
         self: &Rc<Self>,
         source: &FileSource,
@@ -262,7 +271,8 @@ impl Replica {
 
         let asked = (source.incarnation, group, shards);
         match self.node.transfers.receive(asked, offer, next).await {
-            // The source finds the corruption when the pull reads the block.
+            // The received file is invalid. Fall back to the pull, whose reads also make the source
+            // notice the corruption.
             Err(error) if error.is_of_content() => {
                 tracing::warn!(node = %source.id, %error, "the block is copied sample by sample");
                 Ok(None)
@@ -271,7 +281,8 @@ impl Replica {
         }
     }
 
-    /// At a low rate the pieces are small, so that the source sees a steady reader.
+    /// The size of the pieces in which files are requested. Under a low rate limit they are small,
+    /// so that requests stay frequent and the source does not take the transfer for abandoned.
     fn piece_bytes(&self) -> u64 {
         let in_flight = PIECES_IN_FLIGHT as u64 * u64::from(self.cluster.me.cores);
         match self.rate_max.get() {
@@ -295,8 +306,8 @@ impl Replica {
         }
     }
 
-    /// The blocks of which a peer has nothing but files that this core has received. They need no
-    /// comparison, which would decode them.
+    /// The blocks for which this core has received all of a peer's data as files. The pull skips
+    /// them, which saves decoding them for a comparison.
     pub(super) async fn received_blocks(
         &self,
         from: &PeerCore,
@@ -313,7 +324,8 @@ impl Replica {
                 group.is_flushed && transfers.has_received(source, group, &from.shards)
             });
 
-        // A period and its late files are different groups with the same blocks.
+        // A merged period and the late files of its blocks are separate groups. A block is complete
+        // only if all groups that touch it were received.
         let others: Vec<Period> = others.iter().map(|group| group.block).collect();
         let blocks = received.iter().flat_map(|group| transfers.blocks_of(group.block));
         let blocks = blocks.filter(|block| !block.touches(&others)).collect();

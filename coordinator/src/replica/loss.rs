@@ -15,7 +15,7 @@ use m3_io::{Gone, boxed};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// What the owners of some shards have lost, as the one that bootstraps has learned it.
+/// What the replicas of some shards have lost, as reported to the node that is bootstrapping.
 pub(super) struct Losses<'a> {
     pub(super) me: &'a str,
     pub(super) topology: &'a Topology,
@@ -25,20 +25,22 @@ pub(super) struct Losses<'a> {
 }
 
 impl Losses<'_> {
-    /// Whether some shard has no owner whose copy of `block` is intact.
+    /// Whether, for some shard, every replica has lost its copy of `block`.
     pub(super) fn is_lost_everywhere(&self, block: Period) -> bool {
         self.is_shared(|lost| block.touches(&[lost]), |holders| holders)
     }
 
-    /// Whether a write that this node acknowledged, and lost, may be on no other owner.
+    /// Whether a write that this node acknowledged and then lost may be missing on all other
+    /// replicas too.
     pub(super) fn may_lack_writes(&self) -> bool {
         let is_unknown = |lost: Period| lost == Period::all_of(lost.namespace);
         self.is_shared(is_unknown, |holders| WriteLevel::Majority.needed(holders))
             || self.is_shared(|_| true, |holders| holders)
     }
 
-    /// Whether in some shard this node and the peers with a loss that `counts` are as many as
-    /// `needed` returns for the number of its holders.
+    /// Whether some shard has too many replicas with a loss. This node always counts as one, and a
+    /// peer counts if `counts` accepts one of its lost periods. `needed` maps a shard's number of
+    /// replicas to how many are too many.
     fn is_shared(&self, counts: impl Fn(Period) -> bool, needed: impl Fn(u32) -> u32) -> bool {
         let peers = self.of_peers.iter().filter(|(_, lost)| lost.iter().copied().any(&counts));
         let affected: BTreeSet<&str> = peers.map(|(id, _)| &**id).chain([self.me]).collect();
@@ -56,7 +58,8 @@ impl Losses<'_> {
 }
 
 impl Replica {
-    /// The blocks of this core, and what it has lost.
+    /// This core's blocks, and those that are corrupt. While the node has lost an unknown part of
+    /// its data, all periods are reported as corrupt.
     pub(super) fn list_blocks(&self, request: &ListBlocks) -> BlockList {
         let mut list = self.node.files.blocks(request.with_hidden, request.divides_periods);
         if self.node.has_unrecovered_loss() || !self.cluster.is_complete(&self.cluster.me.id) {

@@ -1,8 +1,9 @@
 //! Compares a period with a peer, and stores what only the peer has.
 //!
 //! The shards whose checksums differ are processed in *slices* of bounded memory. For each, this
-//! core sends the digests of its series and gets the series with other digests, with their labels.
-//! They are stored like any write, so index, windows and cached results follow.
+//! core sends a digest of each of its series, and the peer returns the series whose digests differ.
+//! Their missing samples are stored like any write, so the index, downsampling and the result cache
+//! are updated too.
 
 use super::Replica;
 use super::files::source_of;
@@ -24,18 +25,20 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Memory of the samples of one slice, if all of them are lacking.
+/// The memory that the samples of one slice take, if this core lacks all of them.
 const SLICE_BYTES: u64 = 8 << 20;
-/// Most slices of one shard in one block.
+/// The most slices into which one shard of one block is divided.
 const SLICES_MAX: u64 = 4095;
-/// Younger samples are still arriving, so replicas differ in them all the time.
+/// Samples younger than this may still be on their way to some replicas, so replicas are expected
+/// to differ in them.
 pub(super) const CACHEABLE_AFTER: Span = Span::from_s(60);
 
-/// Which blocks of a peer a pull covers. Under retention rules, that differs between series.
+/// Which of a peer's data a pull covers: only what queries see, or also what retention hides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Blocks {
-    /// Those that queries see. Replicas free hidden blocks at different times, so catch-up would
-    /// bring them back. It compares everything again when they become visible.
+    /// Only the data that queries see. Replicas free hidden blocks at different times, so a
+    /// catch-up that included them would bring them back. If they become visible again, everything
+    /// is compared anew.
     Visible,
     /// Also those that are hidden but still recoverable (decision 0026), for a replica that takes
     /// the place of another copy.
@@ -43,7 +46,8 @@ pub(super) enum Blocks {
 }
 
 impl Replica {
-    /// Gets all that a peer has of the periods in a backlog, the newest first, and syncs it.
+    /// Copies all samples that the peer has and this core lacks in the periods of `backlog`, newest
+    /// first, and syncs them.
     pub(super) async fn pull_backlog(
         &self,
         from: &PeerCore,
@@ -53,8 +57,9 @@ impl Replica {
         // Deletions come first, or what the peer has deleted would look like a difference.
         self.cluster.take_deletions(&from.node.id).await?;
 
-        // Samples move between a peer's files and its objects meanwhile, so objects are adopted
-        // before and after. A failure waits, so that recent samples do not depend on the bucket.
+        // The peer may move samples from its files into objects during the pull, so adopt its
+        // objects both before and after. An error here is returned only after the pull, so that
+        // recent samples are copied even if the bucket is down.
         let adopted = self.adopt_objects(from, backlog, blocks).await;
 
         let settled_ns = self.node.now_ns().saturating_sub(CACHEABLE_AFTER.0);
@@ -65,13 +70,15 @@ impl Replica {
         let list = ListBlocks { with_hidden: blocks == Blocks::All, divides_periods: true };
         let held = self.call(from, list).await?.held;
 
-        // A missed write may change a window that exists, and that has a rule hide the write.
+        // Include hidden samples if retention rules downsample. A missed write can change a window
+        // that was already computed, and the rule hides the write because that window exists.
         let downsamples =
             self.node.catalog().retentions.as_ref().is_some_and(|all| all.downsamples());
         let series = if downsamples && !backlog.is_everything { Blocks::All } else { blocks };
 
         for block in held.into_iter().filter(|block| !received.contains(block)) {
-            // Compared separately, or whole series would be sent for a sample in flight.
+            // Compare the last minute separately. Otherwise one sample in flight would cause its
+            // whole series to be sent.
             let young = Period { first_ns: settled_ns, ..block };
             let settled = Period { last_ns: settled_ns.saturating_sub(1), ..block };
             let pieces = if backlog.is_everything { &[young, settled][..] } else { &[block] };
@@ -86,7 +93,8 @@ impl Replica {
         adopted?;
         self.adopt_objects(from, backlog, blocks).await?;
 
-        // Also if nothing came: what was found equal may have come a moment ago.
+        // Sync even if nothing was pulled: samples that were found equal may have arrived a moment
+        // ago, and not be durable yet.
         self.node.synced().await.map_err(|error| error.to_string()).map_err(ReplicaError::storage)
     }
 
@@ -109,7 +117,8 @@ impl Replica {
         self.cluster.port.call(CoreId::FIRST, request).await?.map_err(ReplicaError::storage)
     }
 
-    /// The peer's checksums of the shards in which it differs.
+    /// Compares the checksums of `period` with a peer. Returns the peer's checksums of the shards
+    /// that differ.
     pub(super) async fn compare(
         &self,
         with: &PeerCore,
@@ -181,15 +190,16 @@ impl Replica {
         WriteBatch { samples, buffer, .. }: WriteBatch,
     ) -> Result<(), ReplicaError> {
         let period = Period::of_samples(namespace, samples.as_slice());
-        // After a loss and in a move, the samples are those of long computed windows: none is
-        // recomputed.
+        // During a bootstrap or a shard move, the samples' downsampling windows were computed long
+        // ago. `Origin::Copy` keeps them from being recomputed.
         let origin = if self.cluster.is_complete(&self.cluster.me.id) && !from.is_move {
             Origin::Replica
         } else {
             Origin::Copy
         };
 
-        // Forwarding reads a majority, so it has seen every write that a majority acknowledged.
+        // Forwarding reads from a majority. So if writes need a majority too, it has already seen
+        // these samples on another replica.
         let is_majority =
             matches!(self.cluster.levels().write, WriteLevel::Majority | WriteLevel::All);
         let is_forwarded = is_majority || origin == Origin::Copy;
@@ -199,7 +209,8 @@ impl Replica {
         let pending = spawn_join(async move { node.run_write_job(job).await });
         let response = Some(pending.await).filter(|response| response.panicked.is_none());
         if origin == Origin::Copy && self.node.catalog().downsampling.is_made_of(namespace) {
-            // These samples are in no summary, and their windows may still be open.
+            // The downsampler's running summaries lack copied samples, and their windows may still
+            // be open. Make it read those windows from storage.
             let windows = &self.node.windows;
             windows.with_downsampler(|downsampler| downsampler.doubt_until(period.last_ns));
         }
@@ -217,9 +228,10 @@ impl Replica {
         failure.map_or(Ok(()), |why| Err(ReplicaError::storage(why)))
     }
 
-    /// Has the other peers compare what was pulled: they may not reach its source. The source
-    /// may not have synced it, so it compares after a start. A move concerns no peer: all compare
-    /// everything when it is finished.
+    /// Records pulled samples in the journal, so that the other peers compare `period` with this
+    /// core: they may be unable to reach `source`. The source is told to compare only after a
+    /// restart, since it may not have synced the samples. Nothing is recorded during a shard move,
+    /// after which all replicas compare everything anyway.
     pub(super) fn notify_peers(&self, source: &PeerCore, period: Period) {
         let Some(layout) = self.cluster.layout().filter(|_| !source.is_move) else { return };
         let others = self.cluster.peer_cores(&layout).into_iter().filter(|core| core != source);
@@ -252,8 +264,9 @@ impl Replica {
     }
 }
 
-/// Divides some of `count` shards into slices. Small shards share one. A large shard is cut as a
-/// placement with a multiple of the shards would cut it.
+/// Divides the shards in `sums`, out of `count` shards in all, into slices of about
+/// [`SLICE_BYTES`]. Small shards share a slice. A large shard is split by series hash, as if the
+/// placement had a multiple of `count` shards.
 fn slices(sums: &ShardDigests, count: u32) -> impl Iterator<Item = ShardSet> {
     let mut shared = Vec::<ShardSet>::new();
     let mut room = 0;
@@ -268,7 +281,8 @@ fn slices(sums: &ShardDigests, count: u32) -> impl Iterator<Item = ShardSet> {
 
     let large = sums.iter().filter(|(_, sum)| sum.bytes > SLICE_BYTES);
     shared.into_iter().chain(large.flat_map(move |(shard, sum)| {
-        // Odd, or the cuts would be those between cores, and most slices empty.
+        // Use an odd number. An even number could split by the same hash bits that assign series to
+        // cores, and most slices would be empty on this core.
         let cuts = (sum.bytes.div_ceil(SLICE_BYTES) | 1).min(SLICES_MAX) as u32;
         let cuts = cuts.min(u32::MAX / count);
         (0..cuts).map(move |cut| {

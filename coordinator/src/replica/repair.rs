@@ -1,8 +1,9 @@
-//! Repair: a core periodically compares all its blocks with every peer.
+//! Repair: each core periodically compares all its blocks with every peer, in a *sweep*.
 //!
-//! That finds what journals cannot know of, such as a bug in this program. The checksums of blocks
-//! that have ended are cached, so a sweep over equal replicas reads none of them. What has to be
-//! read is paced by the time that it takes.
+//! That finds differences that the journals cannot know of, such as those caused by a bug in this
+//! program. The checksums of blocks that have ended are cached, so a sweep over equal replicas
+//! reads none of those blocks. After each block that it does read, a sweep pauses in proportion to
+//! the time that took.
 
 use super::Replica;
 use super::pull::{Blocks, CACHEABLE_AFTER};
@@ -14,11 +15,13 @@ use m3_io::time::{self, Monotonic};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// After a block the core pauses so many times as long as the block took.
+/// After comparing a block, the core pauses for this many times as long as the comparison took.
 const PAUSE_FACTOR: u32 = 4;
-/// Blocks that have not ended are read in every sweep. That may take one such part of the time.
+/// Blocks that have not ended have no cached checksums, and must be read each time. After a sweep
+/// has read them, they are skipped for this many times as long as that took.
 const OPEN_PART: u32 = 200;
-/// The time that a start leaves to catch-up before the first sweep, unless the interval is shorter.
+/// The shortest time between the node's start and its first sweep, which lets the catch-up run
+/// first. A shorter repair interval overrides it.
 const FIRST_PAUSE_MIN: Duration = Duration::from_secs(60);
 /// A long sweep saves its checksums this often, so that the next run need not read the same blocks.
 const SAVED_EVERY: Duration = Duration::from_secs(300);
@@ -45,8 +48,9 @@ struct Sweep {
     saved_at: Monotonic,
 }
 
-/// The pause before the first sweep of a run. It ends at a multiple of the interval in the total
-/// uptime, so that runs which are shorter than the interval add up.
+/// The pause between the node's start and its first sweep. It ends when the node's total `uptime`,
+/// over all its runs, is a multiple of `interval`. So a node that restarts more often than the
+/// interval still sweeps.
 fn first_pause(interval: Duration, uptime: Duration) -> Duration {
     let passed = Duration::from_nanos_u128(uptime.as_nanos() % interval.as_nanos().max(1));
     interval.saturating_sub(passed).max(interval.min(FIRST_PAUSE_MIN))
@@ -83,7 +87,7 @@ impl Replica {
         let peers = self.cluster.peers.all().clone();
         let mut is_complete = !peers.is_empty();
         for peer in peers {
-            // While one of them catches up, it is known that they differ.
+            // Skip a peer while either side is catching up: they are known to differ then.
             if peer.is_catching_up.get() || peer.behind_since.get().is_some() {
                 is_complete = false;
             } else if let Err(error) = self.sweep_with(&peer.core, sweep).await {
@@ -99,14 +103,16 @@ impl Replica {
         self.cluster.take_deletions(&peer.node.id).await?;
         let settled_ns = self.node.now_ns().saturating_sub(CACHEABLE_AFTER.0);
 
-        // The node adopts objects by itself, so this only asks whether the peer has all of them.
+        // A separate task adopts objects. With an empty backlog, this call only asks whether the
+        // peer has all of this node's objects.
         let has_same_objects =
             self.adopt_objects(peer, &Backlog::default(), Blocks::Visible).await?;
 
         for block in
             self.call(peer, ListBlocks { with_hidden: false, divides_periods: true }).await?.held
         {
-            // The peer would send all that it is about to remove.
+            // Skip the block. The peer may still have local copies of samples that this node has
+            // moved to the bucket, and would send them all.
             if !has_same_objects && self.node.has_stubs(Some(block)) {
                 continue;
             }
@@ -115,7 +121,8 @@ impl Replica {
                 continue;
             };
 
-            // Each replica cuts the oldest block by its own clock.
+            // Skip the oldest block, since each replica applies the retention to it by its own
+            // clock.
             let kept_ns = self.node.kept_from(block.namespace).saturating_add(CACHEABLE_AFTER.0);
             if block.first_ns < kept_ns || (period != block && sweep.open_took.is_none()) {
                 continue;

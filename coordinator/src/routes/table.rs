@@ -1,14 +1,17 @@
-//! The series that the cores of a node have routed, with their ordinals on the replicas. All cores
-//! read a table and add to it, without locks (decision 0058).
+//! A route table: the series that the cores of a node have routed, with their ordinals on each
+//! replica. All cores read the table and add to it, without locks (decision 0058).
 //!
-//! Every entry remembers its successor: the next sample belongs to it if it has the successor's
-//! key. Otherwise the key is looked up in a hash index.
+//! Clients send their series in the same order each time. So every entry remembers which entry
+//! followed it last time, and a lookup tries that one first. Only if its key differs is the hash
+//! index searched.
 //!
-//! A table has a fixed capacity, and is replaced by a larger copy. That is made in slices, while
-//! the table is in use and passes changes on to it. A change in the moment in which its entry is
-//! copied may be missing there, and is learned again.
+//! A table has a fixed capacity, and is replaced by a larger copy when it fills up. The copy is
+//! made in small steps while the table stays in use and forwards its updates to the copy. An update
+//! at the very moment its entry is copied may be lost, and is then learned again from a later
+//! write.
 //!
-//! Always holds: the tables of one generation never use an entry's number for two keys.
+//! Invariant: a table and its copies form one *generation*, in which an entry's number always
+//! refers to the same key.
 
 use m3_metric::Fingerprint;
 use m3_metric::slices::Pace;
@@ -17,22 +20,23 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64};
 use std::sync::{Arc, OnceLock};
 use zerocopy::FromZeros;
 
-/// In place of an entry or an ordinal.
+/// Stands for a missing entry number or an unknown ordinal.
 pub(crate) const NONE: u32 = u32::MAX;
-/// In place of an ordinal: the series was rejected, by its core or at the series limit.
+/// Stored instead of an ordinal if the series was rejected, by its core or by the series limit.
 pub(crate) const REJECTED: u32 = NONE - 1;
-/// The size of the index of a new table, and of the largest.
+/// The number of places (hash buckets) in the index of a new table, and of the largest table.
 const PLACES_MIN: usize = 1 << 8;
 pub(super) const PLACES_MAX: usize = 1 << 29;
 /// A table is nearly full when only one in this many of its entries is free.
 const FREE_PART: usize = 8;
-/// The places on one page of memory.
+/// How many places of the index fit on one page of memory.
 const PLACES_PER_PAGE: usize = 1024;
-/// The unit in which parts of the entries are counted.
+/// The evicted fraction of the entries is stored as an integer, in millionths.
 const MILLIONTHS: f64 = 1e6;
 
-/// Identifies one round of one slot within a generation. An ordinal counts only for the slot whose
-/// current tag it has, so nothing has to be removed when a round or a layout ends.
+/// Identifies one slot (a core of a replica) in one round (the time between two of its evictions).
+/// Each ordinal is stored with a tag, and is valid only while that is the slot's current tag. So no
+/// ordinal has to be removed when a core evicts series or the layout changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Tag(u32);
 
@@ -42,14 +46,15 @@ impl Tag {
 
     pub(crate) const BUCKETS: usize = 256;
 
-    /// A number below [`Self::BUCKETS`]. Tags are among the first entries of a table, so those of
-    /// a node's cores seldom have the same one.
+    /// A hash of the tag below [`Self::BUCKETS`]. Tags are numbered like the first entries of a
+    /// table, so the tags of one node's cores seldom collide.
     #[inline(always)]
     pub(crate) const fn bucket(self) -> usize {
         self.0 as usize % Self::BUCKETS
     }
 
-    /// The tag for which `entry` was added. Zero is that of an empty cell.
+    /// The tag that the table entry `entry` stands for. It is the entry's number plus one, because
+    /// zero is the tag of an empty cell.
     pub(crate) const fn of_entry(entry: u32) -> Self {
         debug_assert!(entry < NONE - 1, "the tag of an entry is neither zero nor unknown");
         Self(entry + 1)
@@ -74,12 +79,13 @@ impl Cell {
 
 #[derive(FromZeros)]
 struct Entry {
-    /// The second word is written last, and is zero in an unused entry.
+    /// The series' fingerprint. Its second word is written last, and is zero in an unused entry.
     key: [AtomicU64; 2],
     next: AtomicU32,
     /// The hash of the series' id, which gives its slots in any layout.
     hash: AtomicU32,
-    /// The first cell is inline, since it is the only one without replication.
+    /// The ordinal on the first replica. It is inline, since without replication it is the only
+    /// one.
     cell: Cell,
 }
 
@@ -101,17 +107,19 @@ impl Entry {
     }
 }
 
-/// On a cache line of their own, since cores change them while others read the table's fields.
+/// The counters of a table. They have their own cache line, since cores update them while other
+/// cores read the table's other fields.
 #[derive(Default)]
 #[repr(align(64))]
 struct Counts {
-    /// The entries that were handed out. It may pass the capacity.
+    /// The number of entries that were allocated. It may exceed the capacity.
     used: AtomicU32,
-    /// The cells with [`REJECTED`]. Cores that change a cell together may miscount.
+    /// The number of cells that hold [`REJECTED`]. It is approximate, since two cores that update a
+    /// cell at once may both count.
     rejected: AtomicI64,
     /// The entries that were added for series beyond the limits of their tenants.
     beyond_limits: AtomicU64,
-    /// The part of the entries whose series were evicted, in millionths.
+    /// The fraction of the entries whose series were evicted, in millionths.
     evicted: AtomicU64,
 }
 
@@ -120,14 +128,15 @@ pub(crate) struct RouteTable {
     /// Shared by a table and its copies. Entries and tags mean nothing in other generations.
     pub(crate) generation: u64,
     entries: Box<[Entry]>,
-    /// The number of cells of an entry, at least one.
+    /// The number of cells of each entry: one for each replica's ordinal. At least one.
     width: usize,
     /// For each entry, all cells but the first.
     more_cells: Box<[Cell]>,
-    /// The index, with linear probing. A place has the number of an entry plus one, and above that
-    /// as many bits of the key's hash as fit.
+    /// The hash index, with linear probing. A free place is zero. An occupied place has an entry's
+    /// number plus one in its low bits, and bits of the key's hash in the remaining high bits.
     places: Box<[AtomicU32]>,
-    /// Absent without tenants' limits. The allocator clears most blocks, which makes them resident.
+    /// Allocated only once a tenant's limits apply. Even unused, it would take resident memory,
+    /// since the allocator usually has to zero it.
     decisions: OnceLock<Decisions>,
     counts: Counts,
     is_being_copied: AtomicBool,
@@ -158,7 +167,8 @@ impl CopySize {
         (self.places * size_of::<AtomicU32>() + self.places / 4 * 3 * entry) as u64
     }
 
-    /// An empty table. This takes long if the allocator has to clear memory that was used before.
+    /// Allocates an empty table of this size. That is slow if the allocator has to zero reused
+    /// memory.
     pub(super) fn allocate(self) -> RouteTable {
         let table = RouteTable::with_places(self.generation, self.width, self.places);
         if self.has_decisions {
@@ -168,7 +178,7 @@ impl CopySize {
     }
 }
 
-/// A very large block takes no pages until it is written.
+/// Allocates `count` zeroed items. A very large allocation takes no memory until it is written.
 fn zeroed<T: FromZeros>(count: usize) -> Box<[T]> {
     <[T]>::new_box_zeroed_with_elems(count).expect("there is memory for the routes")
 }
@@ -203,7 +213,7 @@ impl RouteTable {
         self.len() >= self.entries.len() - self.entries.len() / FREE_PART
     }
 
-    /// Notes that the series of this part of the entries were evicted.
+    /// Records that the series of a further fraction `part` of the entries were evicted.
     pub(super) fn add_evicted(&self, part: f64) {
         self.counts.evicted.fetch_add((part * MILLIONTHS).ceil() as u64, Relaxed);
     }
@@ -227,7 +237,8 @@ impl RouteTable {
         self.entries[entry as usize].hash.load(Relaxed)
     }
 
-    /// The decision about an entry; zero if there is none, or no such entry.
+    /// What the tenant's limits have decided about an entry's series, as `write/limit.rs` encodes
+    /// it. Zero if there is no decision, or no such entry.
     #[inline(always)]
     pub(crate) fn decision(&self, entry: u32) -> u64 {
         let word = self.decisions.get().and_then(|all| all.words.get(entry as usize));
@@ -257,7 +268,8 @@ impl RouteTable {
         }
     }
 
-    /// Counts entries of series that a tenant's limits have rejected, and returns all so far.
+    /// Adds `count` to the number of entries whose series a tenant's limits have rejected, and
+    /// returns the new total.
     pub(crate) fn add_beyond_limits(&self, count: u64) -> u64 {
         self.counts.beyond_limits.fetch_add(count, Relaxed) + count
     }
@@ -266,14 +278,15 @@ impl RouteTable {
         self.counts.beyond_limits.load(Relaxed)
     }
 
-    /// The entry with `key`, which is expected to follow entry `previous`.
+    /// Finds the entry with `key`. It first tries the entry that followed `previous` last time, and
+    /// updates that guess if it was wrong.
     #[inline(always)]
     pub(crate) fn follow(&self, previous: u32, key: Fingerprint) -> Option<u32> {
         let next = self.entries.get(previous as usize).map_or(NONE, |one| one.next.load(Relaxed));
         if self.entries.get(next as usize).is_some_and(|guess| guess.key().is(key)) {
             return Some(next);
         }
-        // Several samples of a series are not to replace the guess of the series after it.
+        // Another sample of the same series: keep the guess of which series comes next.
         if self.entries.get(previous as usize).is_some_and(|same| same.key().is(key)) {
             return Some(previous);
         }
@@ -289,19 +302,20 @@ impl RouteTable {
         }
     }
 
-    /// The bits of a place that have the number of its entry.
+    /// The mask for the bits of an index place that hold the entry's number.
     fn number_mask(&self) -> u32 {
         (self.places.len() - 1) as u32
     }
 
-    /// The places in which a key is looked for, and the bits of its hash that its place has.
+    /// The index places to search for `key`, in probing order, and the hash bits that the key's
+    /// place must have.
     fn probe(&self, key: Fingerprint) -> (impl Iterator<Item = &AtomicU32>, u32) {
         let hash = key.hash();
         let (before, after) = self.places.split_at((hash as u32 & self.number_mask()) as usize);
         (after.iter().chain(before), (hash >> 32) as u32 & !self.number_mask())
     }
 
-    /// The entry that an occupied place names, if it has `key`.
+    /// The entry that an occupied index `place` refers to, if that entry has `key`.
     fn entry_in(&self, place: u32, key: Fingerprint, hash_bits: u32) -> Option<u32> {
         let entry = (place & self.number_mask()) - 1;
         let may_match = place & !self.number_mask() == hash_bits;
@@ -315,7 +329,8 @@ impl RouteTable {
         occupied.find_map(|place| self.entry_in(place, key, hash_bits))
     }
 
-    /// Loads the places of keys that are likely to be new, so that their cache misses overlap.
+    /// Prefetches the index places of `keys`, which are probably new, so that their cache misses
+    /// overlap.
     pub(crate) fn fetch(&self, keys: impl Iterator<Item = Fingerprint>) {
         let first_places = keys.filter_map(|key| self.probe(key).0.next());
         std::hint::black_box(first_places.fold(0, |all, place| all | place.load(Relaxed)));
@@ -341,7 +356,8 @@ impl RouteTable {
         };
         let entry = places.find_map(claim).expect("the index has more places than entries");
         if entry != own {
-            // Otherwise a copy might prefer this entry to the one that gets the ordinals.
+            // Another core added the key first. Mark this core's duplicate as unused, or a copy of
+            // the table might prefer it to the entry that gets the ordinals.
             self.entries[own as usize].key[1].store(0, Relaxed);
         }
         self.remember(previous, entry);
@@ -363,8 +379,8 @@ impl RouteTable {
         (at..self.width).chain(0..at).filter_map(move |at| self.cell(entry, at))
     }
 
-    /// The ordinal of an entry on the slot with `tag`, which is its replica number `at`; [`NONE`]
-    /// if there is no such ordinal or entry.
+    /// The ordinal of an entry's series on the slot with `tag`; [`NONE`] if it is unknown. `at` is
+    /// the slot's position among the series' replicas, and says which cell to try first.
     #[inline(always)]
     pub(crate) fn ordinal(&self, entry: u32, at: usize, tag: Tag) -> u32 {
         match self.cell(entry, at).map(Cell::get) {
@@ -380,15 +396,18 @@ impl RouteTable {
         self.entries[entry as usize].cell.get()
     }
 
-    /// The slot may have been another replica of the series in an earlier layout.
+    /// Searches all cells of an entry for `tag`. In an earlier layout, the slot may have had
+    /// another position among the series' replicas.
     #[inline(never)]
     fn ordinal_elsewhere(&self, entry: u32, tag: Tag) -> u32 {
         let mut cells = self.cells_from(entry, 0).map(Cell::get);
         cells.find(|(found, _)| *found == tag).map_or(NONE, |(_, ordinal)| ordinal)
     }
 
-    /// Records what a slot has `reported` for an entry, as in [`Self::ordinal`]. Without a report
-    /// the series is rejected, unless it has an ordinal. Cells whose tags are `in_use` stay.
+    /// Stores the ordinal that the slot with `tag` has `reported` for an entry. Without a report,
+    /// the series is marked [`REJECTED`], unless the slot has an ordinal for it already. The
+    /// ordinal goes into the slot's own cell, or else into the first cell from `at` on whose tag is
+    /// not `in_use`.
     pub(crate) fn set_ordinal(
         &self,
         entry: u32,
@@ -414,8 +433,9 @@ impl RouteTable {
         }
     }
 
-    /// Claims a copy with at least `width` cells for each entry, and twice the capacity
-    /// if this table is nearly full. `None` if it is claimed already, or if the table cannot grow.
+    /// Reserves the job of copying this table, and returns the copy's size: at least `width` cells
+    /// for each entry, and twice the capacity if this table is nearly full. `None` if another core
+    /// has the job, or if the table cannot grow.
     pub(super) fn begin_copy(&self, width: usize) -> Option<CopySize> {
         let places = self.places.len() << usize::from(self.is_nearly_full());
         if places > PLACES_MAX || self.is_being_copied.swap(true, Relaxed) {
@@ -429,7 +449,8 @@ impl RouteTable {
         })
     }
 
-    /// Fills an empty table, in slices. Afterwards this one takes no more entries.
+    /// Copies all entries into the empty table `copy`, pausing regularly. Afterwards no entry can
+    /// be added to this table.
     pub(super) async fn copy_to(&self, copy: Self) -> Arc<Self> {
         assert!(
             copy.entries.len() >= self.entries.len() && copy.width >= self.width,
@@ -438,7 +459,8 @@ impl RouteTable {
         let copy = Arc::new(copy);
         assert!(self.copy.set(Arc::clone(&copy)).is_ok(), "a table is copied once");
 
-        // Otherwise each of the first entries would fault a page in, by a read and by a write.
+        // Write to each page of the index first. Otherwise each of the first entries would cause
+        // two page faults, one for a read and one for a write.
         let mut pace = Pace::default();
         for place in copy.places.iter().step_by(PLACES_PER_PAGE) {
             place.store(0, Relaxed);
@@ -456,7 +478,8 @@ impl RouteTable {
             copied = end;
         }
 
-        // From now on other cores add nothing, so the copy can hand out the numbers that follow.
+        // Mark this table as full, so that other cores add nothing more. The copy can then allocate
+        // the following entry numbers.
         let capacity = self.entries.len() as u32;
         let used = self.counts.used.swap(capacity, Relaxed).min(capacity);
         (copied..used).for_each(|entry| self.copy_entry(entry, &copy));

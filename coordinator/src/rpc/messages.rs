@@ -72,16 +72,18 @@ messages! {
 
     /// Precedes the results of a read.
     ReadStatus {
-        /// The last changes of settled samples that the node knew before it read.
+        /// For the result cache: the node's change counters before it read.
         changes: Vec<Change> = 1,
         error: Option<ReadError> = 2,
-        /// That of a [`ReadError::Node`], whose encoding cannot gain a field.
+        /// The cause of a [`ReadError::Node`] in `error`. It is sent separately, because the
+        /// encoding of that error cannot gain a field.
         cause: Cause = 3,
     }
 
     /// Precedes the samples that a core of a replica is to store.
     WriteHeader {
-        /// The round of the samples' ordinals; 0 if all name their series by labels.
+        /// The storing core's round (the time between two of its evictions) in which the samples'
+        /// ordinals are valid; 0 if all samples name their series by labels.
         round: u64 = 1,
         batch: BatchHeader = 2,
         owners: u32 = 3,
@@ -90,12 +92,13 @@ messages! {
         /// As in the samples' `Destination`.
         is_forwarded: bool = 6,
         is_only_copy: bool = 7,
-        /// How long the write may wait for others, to share their syncs.
+        /// How long the receiver may defer the write, so that it shares a disk sync with other
+        /// writes.
         delay_max_ms: u32 = 8,
     }
 
     WriteAck {
-        /// The round of the ordinals in the result.
+        /// The storing core's current round, in which the ordinals in `result` are valid.
         round: u64 = 1,
         /// `None` if the samples were ignored because their ordinals are no longer valid.
         result: Option<WriteResponse> = 2,
@@ -107,7 +110,7 @@ messages! {
     AdmitSeries {
         namespace: NamespaceId = 1,
         series: Vec<Labels> = 2,
-        /// `None` is the core that receives the request.
+        /// The core that owns the series; `None` means the core that receives the request.
         core: Option<u32> = 3,
     }
 
@@ -121,11 +124,12 @@ messages! {
     /// Forget the ordinals that a core of the sender handed out before `round`.
     ForgetOrdinals { core: u32 = 1, namespace: NamespaceId = 2, round: u64 = 3 }
 
-    /// Return each core's last change of settled samples.
+    /// Return the node's change counters, by which the result cache validates its entries.
     GetChanges {
         /// Only the changes that concern this tenant.
         tenant: Option<String> = 1,
-        /// Only those that concern these metrics, if there are any. 4205cfd ignores this.
+        /// Only the changes that concern these metrics, if there are any. Release 4205cfd ignores
+        /// this.
         metrics: Vec<String> = 2,
     }
     LastChanges { changes: Vec<Change> = 1 }
@@ -147,17 +151,18 @@ messages! {
 
 // Anti-entropy.
 messages! {
-    /// Precedes a request for one core. It takes the node's main link, so that a large response
-    /// never delays the acknowledgment of a write.
+    /// Precedes a request for one core. Such requests use the node's main connection and not one
+    /// for writes, so that a large response never delays the acknowledgment of a write.
     CoreHeader {
-        /// The core, by its part of the node's series.
+        /// The receiving core, identified by the range of shards that it owns on its node.
         core: ShardRange = 1,
         settings: Option<u32> = 2,
         epoch: i64 = 3,
-        /// Whether the sender is to become an owner by what it gets. A node that has lost samples
+        /// Whether the request is part of a shard move to the sender. A node that has lost samples
         /// rejects such a request.
         is_move: bool = 4,
-        /// Whether the sender adopts objects. Otherwise it would take the local samples for all.
+        /// Whether the sender has a bucket and adopts objects. A sender without one would mistake
+        /// the receiver's local samples for all of its data.
         has_bucket: bool = 5,
     }
 
@@ -179,7 +184,8 @@ messages! {
 
     GetJournalState {}
 
-    /// While this stays the same, the node's journals get no entries and it admits the same polls.
+    /// A summary of a node's journals. While it stays the same, they have no new entries, and the
+    /// node's placement and settings are unchanged, so a peer need not read them again.
     #[derive(Clone, Copy, PartialEq, Eq)]
     JournalState {
         incarnation: u64 = 1,
@@ -193,8 +199,9 @@ messages! {
     ListBlocks {
         /// Whether to list expired blocks and those of deleted namespaces too.
         with_hidden: bool = 1,
-        /// Whether to list the blocks of a period one by one. Release ce4b025 would take one of
-        /// them for received as soon as it has received a late file of it.
+        /// Whether to list each block of a merged period separately. Release ce4b025 does not ask
+        /// for that: it would consider such a block received as soon as it had one late file of the
+        /// block.
         divides_periods: bool = 2,
     }
 
@@ -205,8 +212,8 @@ messages! {
     /// Return the series in a range, except those with one of these digests.
     PullSeries { range: DigestRange = 1, digests: Vec<u64> = 2, with_hidden: bool = 5 }
 
-    /// Return the batches since each cursor that have samples in `periods`. The response is `None`
-    /// if the node cannot tell, or may not be read.
+    /// Return the ids of the write batches in the journals since each cursor that have samples in
+    /// `periods`. The response is `None` if the node cannot tell, or must not be read.
     ReadDigest {
         owners: u32 = 1,
         periods: Vec<Period> = 2,
@@ -222,13 +229,14 @@ messages! {
     JournalDigest {
         /// One list for each cursor.
         batches: Vec<Vec<BatchId>> = 1,
-        /// The last changes of settled samples that the node knew before it read its journals.
+        /// For the result cache: the node's change counters before it read its journals.
         changes: Vec<Change> = 2,
         /// The node's deletions in the periods.
         deletions: Vec<Deletion> = 3,
     }
 
-    /// Return all deletions, or none if they have this digest.
+    /// Return all deletions, unless their digest equals `digest`, which means that the sender has
+    /// them already.
     ListDeletions { digest: u64 = 1 }
     DeletionList { deletions: Vec<Deletion> = 1 }
 }
@@ -237,7 +245,8 @@ messages! {
 messages! {
     /// List the core's files.
     ListFiles {
-        /// List the node's objects instead, unless they have this digest. Only for core 0.
+        /// If set, list the node's objects in the bucket instead, and omit them if they have this
+        /// digest. Only for core 0.
         objects_unless: Option<u64> = 1,
     }
     FileList {
@@ -255,14 +264,14 @@ messages! {
         /// Whether its local files may have samples that its objects have too.
         has_untrimmed: bool = 4,
         digest: u64 = 5,
-        /// Empty if the request had that digest.
+        /// The objects that peers may adopt. Empty if the request named the current `digest`.
         offers: Vec<Offer> = 6,
         /// Whether it has objects that it cannot offer until their stubs are restored.
         has_corrupt_stubs: bool = 7,
     }
 
-    /// Prepare files with the samples that a group has of some shards. The response is `None` if
-    /// the core cannot.
+    /// Prepare block files with the samples of `shards` from the files of `block` and `part`, to be
+    /// read with [`ReadPiece`]. The response is `None` if the core cannot do that.
     OfferFiles { block: Period = 1, part: ShardRange = 2, shards: Arc<ShardSet> = 3 }
 
     /// Return bytes of a file of an offer.
@@ -288,12 +297,13 @@ pub struct NodeWriteAcks {
     pub acks: Vec<WriteAck>,
 }
 
-// Records, so that the samples are not copied into a field. The headers can gain fields.
+// These are records and not messages, so that the samples are not copied to encode a field. Their
+// headers are messages, and can still gain fields.
 record!(NodeWrite { shares });
 record!(CoreShare { core, header, samples });
 record!(NodeWriteAcks { acks });
 
-/// Pages of a block file, behind their length.
+/// Bytes of a block file, encoded with their length first.
 #[derive(Debug)]
 pub struct FilePiece(pub Vec<u8>);
 
@@ -316,19 +326,20 @@ messages! {
 
     #[derive(Clone)]
     WindowStatus {
-        /// The last window for which the node records further samples as late.
+        /// The last window that the node has closed. A sample that arrives for a closed window is
+        /// recorded as late.
         closed_ns: i64 = 1,
         /// The last window that is due by the node's clock.
         due_ns: i64 = 2,
         progress: Progress = 3,
         /// The digest of the node's rules and namespaces.
         rules: u32 = 4,
-        /// The node with the lowest rank leads. It rises with each job that fails in a row, and is
-        /// lowest for the elected leader.
+        /// The node with the lowest rank leads. A node's rank rises with each consecutive job that
+        /// fails, and is otherwise lowest for the elected leader.
         rank: u32 = 5,
         /// Whether the node is running a job, or about to.
         is_busy: bool = 6,
-        /// The best leader among the nodes that it reaches.
+        /// The best candidate for leader among the nodes that this node reaches.
         best: Option<Candidate> = 7,
     }
 
@@ -338,7 +349,8 @@ messages! {
     Recomputed {
         /// The last window that was recomputed.
         until_ns: i64 = 1,
-        /// The last window that was ever computed. Later ones include the changes when they are.
+        /// The last window that was ever computed. Later windows need no recomputing: they will
+        /// include the changes when they are first computed.
         computed_ns: i64 = 2,
     }
 
@@ -418,7 +430,7 @@ messages! {
         /// The version of the receiver's metadata that the sender has.
         has: Option<MetadataVersion> = 1,
         families: Option<String> = 2,
-        /// Whether the response is to leave the metadata out, so that it is small.
+        /// Whether the response should leave out the metric metadata, so that it is small.
         is_brief: bool = 3,
         /// The last checkpoint of the receiver that the sender has seen.
         seen: Option<Checkpoint> = 4,
@@ -433,12 +445,13 @@ messages! {
         seen: Option<Checkpoint> = 4,
         checkpoint: Option<Checkpoint> = 5,
         settings: Option<u32> = 6,
-        /// How many changes the node's copy of etcd includes.
+        /// How many changes the node's local copy of etcd includes, which shows whose copy is
+        /// newer.
         change_count: Option<u64> = 7,
         /// Set by release 4205cfd and later ones. A node without it is rejected.
         is_supported_release: bool = 8,
         health: HealthReport = 9,
-        /// By the number of each [`crate::polls::Subject`].
+        /// Digests of state that peers poll, each with the number of its [`crate::polls::Subject`].
         digests: Vec<(u8, u64)> = 10,
         /// Set by the releases after ce4b025. Old blocks are merged only if all nodes have it.
         knows_periods: bool = 11,
@@ -449,7 +462,8 @@ messages! {
     HealthReport {
         /// The nodes to which it has no link.
         unreached: Vec<String> = 1,
-        /// How long its recent writes took at least; `None` if there were none.
+        /// The typical duration of the node's recent writes (the second shortest of four); `None`
+        /// if there were too few.
         write_latency: Option<Duration> = 2,
         is_at_memory_limit: bool = 3,
         /// Whether it finds some of its objects in the bucket missing or corrupt.
@@ -520,7 +534,8 @@ impl WriteAck {
         Self { round, result, cause: cause.unwrap_or_default() }
     }
 
-    /// The result of an acknowledgment that another node has sent.
+    /// The result in an acknowledgment from another node, with `has_stale_placement` restored from
+    /// `cause`.
     pub(crate) fn into_result(self) -> Option<WriteResponse> {
         let result = self.result?;
         let has_stale_placement = self.cause == Cause::StalePlacement;
@@ -558,7 +573,8 @@ pub struct BatchId {
 
 record!(BatchId { writer, number });
 
-/// A core that should have some of a batch's samples, as the coordinator knew its node.
+/// A replica's core that should receive some of a batch's samples. `incarnation` is the run of its
+/// node that the coordinator knew of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Recipient {
     /// A hash of the node's id.
@@ -600,7 +616,8 @@ pub struct JournalCursor {
 
 record!(JournalCursor { part, position, reader });
 
-/// A node that could lead downsampling. The least one does, so a failing leader hands over.
+/// A node that could lead downsampling. The candidate with the lowest rank leads, and ties go to
+/// the lowest id. Failures raise the rank, so a failing leader hands over.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Candidate {
     pub rank: u32,
@@ -618,7 +635,8 @@ pub struct MetadataVersion {
 
 record!(MetadataVersion { incarnation, changes });
 
-/// A moment in the history of a data directory.
+/// A point in the history of a node's data directory. Peers remember the last one, so that the node
+/// can detect that its directory was rolled back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
     /// The incarnation of the process.

@@ -1,8 +1,9 @@
 //! Adds up the deltas of one request that have the same series and time.
 //!
-//! All points of an export have the same nanoseconds, so that a retry overwrites them. Several of
-//! them land in one series if relabeling drops what tells them apart. And a request may have two
-//! equal exports, from replicas with equal resources.
+//! All points of an export have the same nanoseconds, so that a retry overwrites them. But two
+//! points of one request must not overwrite each other. They can share a series if relabeling drops
+//! the label that tells them apart, or if the request has two equal exports from senders with equal
+//! resources.
 
 use super::rewrite::retain_samples;
 use m3_metric::deltas::export_of;
@@ -12,7 +13,8 @@ use m3_query::sum_of_deltas;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
-/// Replaces each group of such samples by its sum. The batch must have labels.
+/// Replaces each group of deltas with the same series and time by one sample with their sum. The
+/// batch must have labels.
 pub(super) fn add_up(batch: &mut WriteBatch) {
     let groups = groups_of(batch);
     if groups.is_empty() {
@@ -28,7 +30,7 @@ pub(super) fn add_up(batch: &mut WriteBatch) {
     retain_samples(batch, &is_added, |is_added, _, _| is_added == 0);
 }
 
-/// The positions of the samples of each series and time that has several.
+/// The groups of deltas that share a series and a time, each as a list of indexes into the batch.
 fn groups_of(batch: &WriteBatch) -> Vec<Vec<usize>> {
     let mut groups: Vec<Vec<usize>> = Vec::new();
     // The first position of each key, and the number of its group if it has one.

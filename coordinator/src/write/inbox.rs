@@ -1,12 +1,13 @@
-//! A core's inbox of shares to store, from the cores of this node and from other nodes.
+//! A core's inbox of shares to store. A *share* is the part of a write whose series one core owns.
+//! Shares come from the cores of this node and from other nodes.
 //!
-//! A write has a small share for every core. If each share woke its core and began a sync, a write
-//! would cost as many of both as there are cores. So while writes overlap, a core of a larger node
-//! sleeps until as many shares wait as it had for its last sync, and stores them together
-//! (decision 0057).
+//! If each share woke its core and began a sync, one write would cost a wakeup and a sync on every
+//! core. So on a node with more than two cores, a core sleeps briefly after a sync, until the
+//! clients that it has just served are likely to have sent again. It then stores their shares with
+//! one sync (decision 0057).
 //!
-//! Invariant: a share that arrives at an idle core does not wait, unless the node has deferred
-//! its write ([`crate::sync_pacer`]).
+//! Invariant: a share that arrives at an idle core does not wait, unless the node has deferred its
+//! write ([`crate::sync_pacer`]).
 
 use super::Writer;
 use crate::cluster::Cluster;
@@ -20,30 +21,33 @@ use std::time::Duration;
 
 /// The most shares that are stored together.
 const SHARES_AT_ONCE: usize = 256;
-/// For so many cores of the node, a core waits for shares as long as its last sync took. All cores
-/// use one disk, and a sync takes longer if the disk or the CPU is busy.
+/// After a sync, a core waits for more shares for up to the duration of that sync, times the node's
+/// cores, divided by this number: 4 ms after a sync of 1 ms on 16 cores. All cores use one disk, so
+/// more cores and slower syncs both make it more worthwhile to share a sync.
 const CORES_PER_WAIT: u32 = 4;
 /// The longest wait for shares.
 const WAIT_MAX: Duration = Duration::from_millis(16);
 
-/// A share on its way to the core that owns its series.
+/// The part of a write whose series one core owns, on its way to that core.
 pub struct ShareJob {
     work: ShareWork,
-    /// Whether its write has shares for most cores. Then so has the client's next write, probably.
+    /// Whether the write has shares for at least three quarters of the cores. If so, the client's
+    /// next write will probably have a share for this core too, which is worth waiting for.
     is_wide: bool,
 }
 
 pub(super) enum ShareWork {
-    /// From a core of this node. With a header, the core also enters it in its journal for peers.
+    /// A share from a core of this node. If it has a header, the storing core also records it in
+    /// the journal by which replicas compare their writes.
     Local(WriteJob, Option<WriteHeader>, ReplyTo<WriteResponse>),
-    /// From another node, whose ordinals may be stale.
+    /// A share from another node. The series ordinals in it may be outdated.
     Remote(WriteHeader, StoreSamples, ReplyTo<WriteAck>),
-    /// Only wakes the core, for its deferred shares.
+    /// Stores nothing. It wakes the core, which then stores its deferred shares.
     Release,
 }
 
-/// Sends the shares of one write to the cores of this node. Dropping it schedules the release of
-/// deferred ones.
+/// Sends the shares of one write to the cores of this node. If the write is deferred, dropping the
+/// sender schedules the release of its shares.
 pub(super) struct ShareSender<'a> {
     writer: &'a Rc<Writer>,
     is_wide: bool,
@@ -72,12 +76,14 @@ impl Drop for ShareSender<'_> {
 }
 
 impl Writer {
-    /// Whether shares wait in the inbox for others. If not, they wait in the commit log.
+    /// Whether this inbox holds shares back so that they share a sync. On a node with one or two
+    /// cores, the commit log does that instead.
     pub(super) fn gathers_shares(&self) -> bool {
         !self.node.log().options().gathers_requests()
     }
 
-    /// Begins a write that has `count` shares for this node.
+    /// A sender for a write that has `count` shares for this node. With `may_wait_until`, the write
+    /// may be deferred until then to save syncs.
     pub(super) fn share_sender(
         self: &Rc<Self>,
         count: usize,
@@ -122,12 +128,15 @@ impl Writer {
                 continue;
             }
 
-            // As a task, it runs after those that append the shares. They report a failure.
+            // Wait for the sync in a new task, which runs after the tasks above have appended their
+            // shares. Those tasks report a failed sync, so the result is ignored here.
             let begun = time::now();
             let node = Rc::clone(&self.node);
             let _ = spawn_join(async move { node.synced().await }).await;
 
-            // Clients that missed this sync join those that send again after it.
+            // The next batch should have a share from each client that was just served, and the
+            // shares that arrived during the sync. Only writes to most cores are counted, since the
+            // next write of any other client may not reach this core.
             let now = time::now();
             expected = SHARES_AT_ONCE.min(wide + self.shares.backlog() * wide / count);
             until = now.plus(WAIT_MAX.min(now.since(begun) * cores / CORES_PER_WAIT));
@@ -160,8 +169,8 @@ impl Writer {
         WriteAck::new(round, Some(cluster.store_share(job, header).await))
     }
 
-    /// Another core has joined a cluster, so this one will in a moment. Nothing is stored before,
-    /// since reads rely on the journal.
+    /// Waits until this core has joined the cluster, which another core has done already. A share
+    /// must not be stored earlier: it would be missing from the journal that reads rely on.
     async fn joined(&self) -> &Cluster {
         loop {
             match self.cluster.get() {

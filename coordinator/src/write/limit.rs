@@ -1,10 +1,12 @@
-//! Applies the limits of tenants to a write: first the rate, then the series (decision 0060).
+//! Applies the limits of tenants to a write: first the rate of samples, then the number of series
+//! (decision 0060).
 //!
 //! This happens before the batch is routed, so all replicas get the same samples. Only new series
-//! need the tenant's leader. The routes keep its verdicts, so known series need no labels, whether
-//! they are admitted or rejected.
+//! need a verdict from the tenant's leader, the node that counts its series. The route table keeps
+//! the verdicts, so a known series is admitted or rejected without decoding its labels.
 //!
-//! A body may be decoded several times. Invariant: it is charged and counted once.
+//! Invariant: a request is charged to a tenant's rate and counted once, even if its body is decoded
+//! several times.
 
 mod decision;
 mod runs;
@@ -32,21 +34,23 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// How long a write waits for its leaders and, if it is an import, for its rate.
+/// How long a write waits for the verdicts of tenants' leaders. An import also waits this long for
+/// its tenant's rate limit.
 const WAIT_MAX: Duration = Duration::from_secs(25);
 /// How long a [`Traffic::StreamedImport`] waits for its rate: enough for 100 samples a second.
 const STREAMED_WAIT_MAX: Duration = Duration::from_secs(600);
-/// Older samples are history, also if their sender does not say that it imports.
+/// Samples older than this count as imported history, even if their sender does not declare an
+/// import.
 const LIVE_AGE_MAX: Span = Span::from_s(3600);
-/// The error of series that have no verdict.
+/// The error for new series about which the tenant's leader has given no verdict in time.
 const NOT_COUNTED: &str = "the active series of the tenant cannot be counted now: try again";
 
-/// What the limits have made of the last batch of a write.
+/// The outcome of the limits for the latest decoding of a write.
 #[derive(Default)]
 struct Tally {
-    /// In the order of [`Runs::tenants`].
+    /// Each tenant's part of the write, in the order of [`Runs::tenants`].
     shares: Vec<Share>,
-    /// The samples of no share that are removed.
+    /// The removed samples that are not counted for any tenant.
     others: WriteOutcome,
 }
 
@@ -54,7 +58,7 @@ struct Tally {
 pub(super) struct TenantWrite {
     writer: Rc<Writer>,
     tenancy: Arc<Tenancy>,
-    /// When the limits were read, which is the time of all decisions by them.
+    /// When the write read the limits. All decisions under those limits are dated with this time.
     begun: Monotonic,
     to: Destination,
     traffic: Traffic,
@@ -78,7 +82,9 @@ impl TenantWrite {
         Leaders { port: Rc::clone(&self.writer.port), cluster: self.writer.cluster.get().cloned() }
     }
 
-    /// Limits a batch with fingerprints; `None` if that takes its labels, or a wait.
+    /// Applies the limits to a batch that has only fingerprints. `None` if the batch must be
+    /// decoded again with labels: a series has no verdict yet, the write has to wait for its rate,
+    /// or exemplars would have to be removed.
     pub(super) fn limit_known(&self, batch: &mut WriteBatch) -> Option<()> {
         let table = self.writer.router(self.to.namespace, Side::Storage)?.table();
         let mut runs = Runs::new(&self.writer.shared.tenants, &table, self.begun);
@@ -107,7 +113,8 @@ impl TenantWrite {
             batch.fingerprints.clear();
         }
 
-        // A node that has just started learns the placement, the leaders and the time meanwhile.
+        // While it waits here, a node that has just started learns the placement, the leaders and
+        // the time.
         if let Some(cluster) = writer.cluster.get()
             && let Err(why) = cluster.wait_for_write_quorum(Side::Storage).await
             && cluster.layout_of(Side::Storage).is_none()
@@ -148,7 +155,8 @@ impl TenantWrite {
         }
     }
 
-    /// The shares of a batch. Those that an earlier batch of the write has charged stay so.
+    /// Each tenant's part of a batch. If an earlier decoding of the same write has charged a
+    /// tenant's rate, that charge is carried over and not repeated.
     fn shares_of(&self, runs: &Runs<'_>, batch: &WriteBatch) -> Vec<Share> {
         let is_history = self.is_history(batch.samples.as_slice());
         let earlier = self.tally.take().shares;
@@ -173,7 +181,8 @@ impl TenantWrite {
         shares
     }
 
-    /// Whether most samples are old. Looking at both ends first spares live writes the scan.
+    /// Whether most samples are older than [`LIVE_AGE_MAX`]. They are only counted if the first or
+    /// the last one is old, which spares live writes the scan.
     fn is_history(&self, samples: &[Sample]) -> bool {
         let live_ns = self.writer.node.now_ns().saturating_sub(LIVE_AGE_MAX.0);
         let is_old = |sample: &Sample| sample.timestamp.0 < live_ns;
@@ -240,7 +249,8 @@ impl TenantWrite {
         }
         self.report_later(unlimited);
 
-        // A leader that still counts waits for a while before it says so.
+        // A leader that is still counting the tenant's series waits a while before it answers
+        // `Pending`, so this loop needs no pause of its own.
         let mut is_pending = !limited.is_empty();
         while std::mem::take(&mut is_pending) {
             for (at, response) in indexes.iter().zip(self.leaders().report(&limited).await) {
@@ -253,8 +263,8 @@ impl TenantWrite {
         }
     }
 
-    /// Keeps the counts for [`Self::finish`]. Returns for each sample whether it stays, as one or
-    /// zero, unless all do.
+    /// Counts the rejected samples of each tenant, for [`Self::finish`]. Returns 1 for each sample
+    /// that is kept and 0 for each that is removed, or `None` if all are kept.
     fn count(&self, runs: &Runs<'_>, shares: Vec<Share>) -> Option<Vec<u32>> {
         let tally = &mut *self.tally.borrow_mut();
         tally.shares = shares;
@@ -285,7 +295,8 @@ impl TenantWrite {
         Some(kept)
     }
 
-    /// Clears the routes when they are mostly of rejected series, which no eviction would free.
+    /// Counts `added` new entries of rejected series, and clears the namespace's routes if there
+    /// are too many. Rejected series are never stored, so no eviction would free their entries.
     fn bound_routes(&self, table: &RouteTable, added: usize) {
         let by_memory =
             self.writer.shared.storage.memory.share(budget::Share::RejectedSeries) / REJECTED_BYTES;
@@ -312,7 +323,8 @@ impl TenantWrite {
         }
         *outcome += others;
 
-        // A retry of the whole request would hold up the other tenants in it.
+        // Ask for a retry only if every tenant is over its rate. Otherwise retrying the whole
+        // request would hold up its other tenants.
         let is_all_beyond_rate = shares.iter().all(Share::is_rate_limited);
         for share in shares.iter().filter(|share| share.limits.is_enforced) {
             for (limit, count) in share.exceeded() {

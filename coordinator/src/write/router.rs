@@ -2,15 +2,16 @@
 //! request. A request is routed once, however many replicas there are.
 //!
 //! A series is found by the fingerprint of its label bytes, because the bytes of all series exceed
-//! every CPU cache (decision 0011). The routers of a node share their [`Routes`]. A core that
-//! has reported the series' ordinal gets only ordinal and sample. The labels of a new series are
-//! validated, and hashed to find its shard.
+//! every CPU cache (decision 0011). The routers of a node share their [`Routes`]. A *slot* is one
+//! core of one replica. Once a slot has reported its ordinal (its own number) for a series, it is
+//! sent only that ordinal with each sample. The labels of a new series are validated, and hashed to
+//! find its shard.
 //!
 //! A core's ordinals become invalid when its node restarts, and when it evicts series. Before an
 //! eviction it begins its next *round*, on its own node and on the others.
 //!
-//! Always holds: an ordinal was reported by its slot for a sample with exactly these label bytes,
-//! in the slot's current round.
+//! Invariant: every ordinal that is sent was reported by its slot for a sample with exactly these
+//! label bytes, in the slot's current round.
 
 use crate::cluster::layout::{Layout, Route, Side, Slot};
 use crate::routes::{Growth, NONE, REJECTED, RouteTable, Routes, TableId, Tag};
@@ -29,11 +30,13 @@ use std::sync::{Arc, Weak};
 #[derive(Clone, Debug, Default)]
 struct SlotState {
     round: u64,
-    /// The tag of the round in [`Router::tagged`], once it was needed.
+    /// The tag of the slot's current round in the table [`Router::tagged`]; `None` until it is
+    /// needed.
     tag: Option<Tag>,
-    /// Held by the writes that have ordinals of the slot.
+    /// Each write that uses ordinals of this slot holds a clone, so that an eviction can wait for
+    /// those writes.
     epoch: Epoch,
-    /// Earlier epochs that have not drained.
+    /// Earlier epochs that some writes in progress may still hold.
     draining: Vec<Drained>,
 }
 
@@ -44,7 +47,7 @@ pub(super) struct Share {
     pub samples: Samples,
     /// The samples that name their series by labels.
     pub unresolved: Vec<Unresolved>,
-    /// The round of the ordinals.
+    /// The slot's round in which the ordinals are valid.
     pub round: u64,
     /// To be held until the slot has stored the samples.
     pub epoch: Epoch,
@@ -73,7 +76,8 @@ impl Share {
         new.map(|one| &self.samples.as_slice()[one.position as usize])
     }
 
-    /// Removes those of [`Self::new_samples`] for which `is_rejected` holds, and returns them.
+    /// Removes the samples of new series for which `is_rejected` returns true, and returns their
+    /// records.
     pub(super) fn reject(
         &mut self,
         mut is_rejected: impl FnMut(&Sample, Option<&Extra>) -> bool,
@@ -99,8 +103,8 @@ impl Share {
         rejected
     }
 
-    /// Takes all samples of a batch, for a slot that is replica number `at` of every series; `None`
-    /// if an ordinal is unknown.
+    /// Fills this share with the whole batch, for a slot that is replica number `at` of every
+    /// series. `None` if an ordinal is unknown.
     #[inline(never)]
     fn take_known(&mut self, table: &RouteTable, batch: &WriteBatch, at: usize) -> Option<()> {
         assert_eq!(batch.fingerprints.len(), batch.samples.len());
@@ -119,11 +123,11 @@ impl Share {
         Some(())
     }
 
-    /// Whether two samples have the same ordinal and time, and may differ. Equal deltas count too,
-    /// since they add up.
+    /// Whether two samples have the same series and time, and may have different values. With
+    /// `has_deltas`, equal values conflict too, since they must be added up.
     pub(super) fn has_conflicts(&self, has_deltas: bool) -> bool {
         let samples = self.samples.as_slice();
-        // Most requests have their series in the order of the ordinals, one time after the other.
+        // Fast path: most requests are sorted by time, and within each time by ordinal.
         let place =
             |sample: &Sample| (sample.timestamp, sample.series.to_ordinal().unwrap_or(NONE));
         if samples.is_sorted_by(|a, b| place(a) < place(b)) {
@@ -133,7 +137,7 @@ impl Share {
         let ignores_values = has_deltas || self.samples.histogram_count() > 0;
         let key = |sample: &Sample| (sample.series.to_ordinal(), sample.timestamp);
         let has_conflicts = |samples: &[Sample]| {
-            // Ordinals were assigned in the order in which the series are sent.
+            // Fast path: clients send their series in the order in which they got their ordinals.
             if samples.is_sorted_by(|a, b| key(a) < key(b)) {
                 return false;
             }
@@ -143,7 +147,8 @@ impl Share {
             pairs.any(|[a, b]| key(a) == key(b) && (ignores_values || a.value_bits != b.value_bits))
         };
 
-        // A load often has all series at one time, then all at the next.
+        // A bulk load often has all series at one time, then all at the next. Check each time
+        // separately.
         if samples.first().map(|one| one.timestamp) < samples.last().map(|one| one.timestamp)
             && samples.is_sorted_by_key(|sample| sample.timestamp)
         {
@@ -162,12 +167,12 @@ impl Share {
 #[derive(Debug)]
 pub(super) struct Split {
     pub layout: Rc<Layout>,
-    /// By member: whether it was usable.
+    /// For each node of the layout, whether it was usable when the batch was split.
     pub usable: Vec<bool>,
-    /// By slot.
+    /// The samples for each slot of the layout.
     pub shares: Vec<Share>,
-    /// The hash of one series for each set of slots that the batch touches. A standalone node
-    /// needs none, and may have none.
+    /// The hash of one series for each set of replicas that the batch writes to, for counting
+    /// quorums. A standalone node needs none, so the list may be empty there.
     pub hashes: Vec<u32>,
     /// The number of samples to store.
     pub accepted: u64,
@@ -187,7 +192,8 @@ impl Split {
         touched
     }
 
-    /// Keeps the write from waiting for slots whose samples [`Share::reject`] has all removed.
+    /// After [`Share::reject`] has emptied a slot's share, removes the sets of replicas that
+    /// include the slot from `hashes`, so that the write does not wait for their quorum.
     pub(super) fn drop_untouched_groups(&mut self) {
         let is_emptied = |slot: u16| {
             let share = self.shares.get(usize::from(slot));
@@ -214,7 +220,8 @@ impl<'a> Splitter<'a> {
         Self { split, layout, touched: vec![0; layout.group_count().div_ceil(64)] }
     }
 
-    /// The route of the series whose id has this hash, which the batch touches.
+    /// The slots that store the series with this `hash`. Also records that the batch writes to
+    /// them.
     #[inline(always)]
     fn route(&mut self, hash: u32) -> Route<'a> {
         let route = self.layout.route(hash);
@@ -237,8 +244,9 @@ impl<'a> Splitter<'a> {
         })
     }
 
-    /// Gives a sample to each usable replica of its series. One that has not reported an ordinal
-    /// needs `labeled`; `None` if that is missing.
+    /// Adds a sample to the share of each usable replica of its series. A replica that has not
+    /// reported an ordinal gets the sample with its labels, and `labeled` is recorded for it.
+    /// Returns `None` if that is needed but `labeled` is `None`.
     #[inline(always)]
     fn distribute(
         &mut self,
@@ -275,7 +283,8 @@ impl<'a> Splitter<'a> {
         Some(())
     }
 
-    /// The same if all series have the same slots, so that each of those gets the whole batch.
+    /// Like [`Self::distribute_known`], for a layout in which all series have the same slots. Each
+    /// of those slots gets the whole batch.
     fn copy_known(&mut self, table: &RouteTable, batch: &WriteBatch) -> Option<()> {
         let Some((sample, key)) = batch.samples.as_slice().iter().zip(&batch.fingerprints).next()
         else {
@@ -292,7 +301,8 @@ impl<'a> Splitter<'a> {
         Some(())
     }
 
-    /// The same on a standalone node. It has one replica and no quorum, which halves the work.
+    /// Like [`Self::distribute_known`], for a standalone node. With one replica and no quorum, it
+    /// takes half the work.
     #[inline(never)]
     fn distribute_known_locally(&mut self, table: &RouteTable, batch: &WriteBatch) -> Option<()> {
         let shares = self.split.shares.as_mut_slice();
@@ -300,7 +310,7 @@ impl<'a> Splitter<'a> {
             return share.take_known(table, batch, 0);
         }
 
-        // The tag of a series' ordinal names its slot sooner than the hash of its id does.
+        // Find a series' slot by the tag of its ordinal, which is faster than routing its hash.
         let mut slots_by_tag = [0; Tag::BUCKETS];
         for (slot, share) in (0_u16..).zip(shares.iter()) {
             slots_by_tag[share.tag.bucket()] = slot;
@@ -335,7 +345,7 @@ pub(super) struct Router {
     slots: Vec<SlotState>,
     /// The table that the tags of the slots are from.
     tagged: Weak<RouteTable>,
-    /// Epochs that have not drained, of slots that left the layout.
+    /// The epochs of slots that have left the layout, while writes in progress may still hold them.
     draining: Vec<Drained>,
 }
 
@@ -347,7 +357,7 @@ impl Router {
         limits: LabelLimits,
         routes: Arc<Routes>,
     ) -> Self {
-        // Clones would share one epoch.
+        // Create each state separately: clones would share one epoch.
         let slots = layout.slots.iter().map(|_| SlotState::default()).collect();
         Self { namespace, layout, limits, routes, slots, tagged: Weak::new(), draining: Vec::new() }
     }
@@ -376,11 +386,11 @@ impl Router {
         }
     }
 
-    /// Forgets the ordinals of a peer's slot from before `round`. Those of this node's cores have
-    /// their rounds in [`Routes::round`].
+    /// Forgets the ordinals of `slot`. For a peer's slot, `round` is its new round; local cores
+    /// have theirs in [`Routes::round`]. `slot` is `None` if the core is not in the layout.
     ///
-    /// When all that is returned has drained, no write in progress has any earlier ordinals. That
-    /// includes writes from before an earlier call, and a slot that has left the layout.
+    /// Once all returned futures have resolved, no write in progress uses earlier ordinals. That
+    /// includes writes from before an earlier call, and writes to slots that have left the layout.
     pub(super) fn forget(&mut self, slot: Option<u16>, round: Option<u64>) -> Vec<Drained> {
         self.draining.retain(|epoch| !epoch.is_over());
         let Some(slot) = slot else { return self.draining.clone() };
@@ -400,7 +410,8 @@ impl Router {
         }
     }
 
-    /// The copy of the table, if one is due. The caller must run it.
+    /// The job of copying the route table into a larger one, if that is due. The caller must run
+    /// it.
     pub(super) fn due_growth(&self) -> Option<Growth> {
         self.routes.due_growth(self.table_id(), self.layout.width)
     }
@@ -408,7 +419,8 @@ impl Router {
     /// The current table.
     pub(super) fn table(&mut self) -> Arc<RouteTable> {
         let table = self.routes.table(self.table_id(), self.layout.width);
-        // Within a generation too: a copy may lack a tag, and then other cores add another.
+        // Look the tags up again for every new table, even a copy. A copy may have lost a tag's
+        // entry, and other cores then add the tag under another number.
         if !std::ptr::eq(self.tagged.as_ptr(), &*table) {
             self.tagged = Arc::downgrade(&table);
             self.slots.iter_mut().for_each(|state| state.tag = None);
@@ -416,8 +428,8 @@ impl Router {
         table
     }
 
-    /// Adds an entry after `previous`, if need be to a larger copy of the table. `None` while
-    /// another core makes that.
+    /// Adds an entry after `previous`. If the table is full, it is replaced by a larger copy first.
+    /// `None` if that is not possible now, as while another core is copying it.
     fn add(
         &self,
         table: &mut Arc<RouteTable>,
@@ -431,14 +443,15 @@ impl Router {
         })
     }
 
-    /// The entry that the table has for a round of a slot, as if it were a series.
+    /// Finds or adds the table entry that stands for one `round` of a `slot`. It is stored like a
+    /// series, and its number becomes the round's tag.
     fn round_entry(&self, table: &mut Arc<RouteTable>, slot: usize, round: u64) -> Option<u32> {
         let Slot { node, core } = self.layout.slots[slot];
         let member = &self.layout.members[usize::from(node)];
         let numbers = [member.incarnation, core.0.into(), round].map(u64::to_le_bytes);
         let name = [numbers.as_flattened(), member.id.as_bytes()].concat();
 
-        // No label bytes are so long.
+        // An impossibly large length, so that the key cannot equal that of a real series.
         let len = !(name.len() as u32);
         let key = self.routes.key.fingerprint(&name)?.with_len(len);
         table.follow(NONE, key).or_else(|| self.add(table, NONE, key, 0))
@@ -460,8 +473,9 @@ impl Router {
         self.slots[slot].tag.unwrap_or(Tag::UNKNOWN)
     }
 
-    /// Tells the other cores a peer's round, or takes theirs if this core knows none. The entry of
-    /// round 0 has it in place of an ordinal. If it is outdated, the slot rejects the write.
+    /// Shares the round of a peer's slot with the other local cores, or adopts theirs if this core
+    /// knows none. The round is stored in place of an ordinal, in the entry of the slot's round 0.
+    /// An outdated round is harmless: the slot then rejects the write.
     fn share_round(&mut self, table: &mut Arc<RouteTable>, slot: usize) {
         let Some(entry) = self.round_entry(table, slot, 0) else { return };
         let tag = Tag::of_entry(entry);
@@ -474,7 +488,7 @@ impl Router {
         }
     }
 
-    /// Empty shares with room for `count` samples on each usable member.
+    /// Starts a split with an empty share for each slot, sized for a batch of `count` samples.
     fn begin(&mut self, table: &mut Arc<RouteTable>, count: usize, usable: Vec<bool>) -> Split {
         let layout = Rc::clone(&self.layout);
         let of_node = count * layout.width / layout.members.len().max(1);
@@ -485,7 +499,7 @@ impl Router {
             // A share is rarely further from the mean than four times its square root.
             let room = if usable[node] { count.min(mean + 4 * mean.isqrt() + 1) } else { 0 };
 
-            // First, since it may set the round.
+            // Get the tag first, since that may update the slot's round.
             let tag = self.tag(table, number);
             Share {
                 samples: Samples::with_capacity(room),
@@ -554,7 +568,8 @@ impl Router {
         for (at, (sample, extra)) in batch.samples.iter().enumerate() {
             if at.is_multiple_of(FETCHED_AT_ONCE) {
                 self.compute_keys(batch, at, &mut keys);
-                // New series come in rows.
+                // Prefetch only if the last keys included a new series, since new series come in
+                // runs.
                 if std::mem::take(&mut has_added) {
                     table.fetch(keys.iter().copied().flatten());
                 }
@@ -591,7 +606,7 @@ impl Router {
     /// series are added; one that is invalid or has no fingerprint gets [`NONE`].
     pub(super) fn entries_of(&mut self, batch: &WriteBatch) -> (Arc<RouteTable>, Vec<u32>) {
         let mut table = self.table();
-        // Tags are to be among the first entries.
+        // Add the slots' tags before any series, so that they get low numbers (see `Tag::bucket`).
         (0..self.slots.len()).for_each(|slot| _ = self.tag(&mut table, slot));
 
         let mut entries = Vec::with_capacity(batch.samples.len());
@@ -613,8 +628,8 @@ impl Router {
         (table, entries)
     }
 
-    /// Replaces `keys`, which are those of the samples before number `first`, by those from it on.
-    /// Labels that are too long for a fingerprint have none.
+    /// Fills `keys` with the fingerprints of the samples from index `first` on. On entry, `keys`
+    /// has those of the preceding samples. Labels that are too long for a fingerprint get `None`.
     #[inline(always)]
     fn compute_keys(
         &self,
@@ -623,8 +638,8 @@ impl Router {
         keys: &mut [Option<Fingerprint>; FETCHED_AT_ONCE],
     ) {
         let samples = batch.samples.as_slice();
-        // A decoder that sets labels on all series names the fingerprints by which it will look
-        // them up next time. They do not match the samples any more if some were rejected.
+        // A decoder that adds labels to all series supplies the fingerprints by which it will look
+        // them up next time. They are unusable if rejected samples were removed from the batch.
         let has_fingerprints = batch.fingerprints.len() == samples.len();
         let mut last = keys[FETCHED_AT_ONCE - 1];
 
@@ -646,7 +661,7 @@ impl Router {
     /// series or none has.
     #[cold]
     fn hash_new(&self, labels: &[u8]) -> Result<u32, LabelError> {
-        // The only core needs no hash, and its store parses and validates the labels anyway.
+        // A node with a single core needs no hash, and its store validates the labels anyway.
         if self.layout.is_single_core() {
             return Ok(0);
         }
@@ -669,7 +684,8 @@ impl Router {
             return;
         }
         if round > self.slots[usize::from(slot)].round {
-            // The slot's request to forget did not reach this core.
+            // The slot has a newer round, so its request to forget the old ordinals did not reach
+            // this core.
             drop(self.forget(Some(slot), Some(round)));
         }
         let mut table = self.table();

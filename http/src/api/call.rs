@@ -104,7 +104,8 @@ pub enum Call {
     Health,
     /// Another liveness check, with the reply of a healthy node.
     Alive(Reply),
-    /// A probe of M3DB. It fails unless the node is bootstrapped, if that `is_required`.
+    /// A health probe in M3DB's format. With `is_required`, it fails unless the node is
+    /// bootstrapped.
     Bootstrapped { is_required: bool },
     /// Which namespaces are ready. Returns [`Reply::Ready`].
     Ready {
@@ -155,8 +156,8 @@ pub enum RetentionCall {
     DryRun(String),
     /// Put the configured change into force. Returns [`Reply::Done`].
     Force,
-    /// Have the windows between two milliseconds computed, or without a range only count those that
-    /// wait. Returns [`Reply::Data`].
+    /// Downsample the stored samples between two times, in milliseconds. Without a range, only
+    /// count the windows that are still pending. Returns [`Reply::Data`].
     Backfill(Option<(i64, i64)>),
 }
 
@@ -192,7 +193,8 @@ pub struct WriteCall {
     pub format: Format,
     /// How the body is compressed. For remote write, `format` implies it.
     pub encoding: Encoding,
-    /// The time of samples without one: when the request arrived, unless it names another.
+    /// The timestamp for samples that have none: when the request arrived, unless it names another
+    /// time.
     pub now: Timestamp,
     /// Labels to set on every series. The user's tenant labels come last.
     pub map: Option<TagMap>,
@@ -236,7 +238,7 @@ pub enum StatusCall {
     /// The usage and the limits of the tenants that the caller may see.
     Tenants {
         caller: Caller,
-        /// Only this one.
+        /// Only the tenant with this name.
         name: Option<String>,
         /// How many of each tenant's largest metrics are listed.
         metrics_max: usize,
@@ -348,10 +350,11 @@ pub struct WriteOptions {
     pub aggregate_only: bool,
     /// `M3-Forwarded: true`: another site forwards the samples.
     pub is_forwarded: bool,
-    /// `M3-Forwarded-By`: the id of that site. A request with only this header asks where this
-    /// site forwards to.
+    /// `M3-Forwarded-By`: the id of the forwarding site. A request with this header but without
+    /// `M3-Forwarded` only asks which sites this site forwards to.
     pub forwarded_by: Option<u64>,
-    /// `M3-Forwarded-Window`: the samples arrived there on time, from this millisecond on.
+    /// `M3-Forwarded-Window`: the start of the forwarding window, in milliseconds. It shows that
+    /// the samples arrived on time at the forwarding site.
     pub window_ms: Option<i64>,
     /// `M3-Import: true`: the response also counts the samples that downsampling rules discard.
     pub is_import: bool,
@@ -359,7 +362,8 @@ pub struct WriteOptions {
     pub continues_import: bool,
     /// InfluxDB 3's `accept_partial=false`: one malformed line rejects the request.
     pub needs_valid_lines: bool,
-    /// Whether OTLP came by gRPC or to its own path, and not to that of another database.
+    /// Whether an OTLP request came by gRPC or to the standard OTLP path, and not to a path that
+    /// imitates another database.
     pub is_native_otlp: bool,
     /// Whether the client is known to send no request twice.
     pub is_never_retried: bool,
@@ -415,7 +419,7 @@ pub struct ExportCall {
     /// The name of the namespace; it takes precedence over the options.
     pub namespace: Option<String>,
     pub format: ExportFormat,
-    /// The most samples of a line of JSON; positive.
+    /// The most samples on one line of JSON; positive.
     pub line_samples_max: usize,
     /// Whether native histograms are left out.
     pub skips_histograms: bool,
@@ -635,11 +639,12 @@ pub struct QueryOptions {
     pub limits: FetchLimits,
     /// `M3-Read-Consistency-Level`, one of M3's names; `None` is the node's default.
     pub read_level: Option<String>,
-    /// Prometheus' `limit`: results beyond it are omitted with the warning
-    /// [`super::WARNING_TRUNCATED`]. The reply writer cuts names, values and series; the
-    /// coordinator may stop early once it has one more than this. The coordinator cuts the results
-    /// of a query, because in a namespace that M3's routes created `limit` is M3's limit of the
-    /// fetch. `None` and zero: all.
+    /// Prometheus' `limit`: results beyond it are omitted, with the warning
+    /// [`super::WARNING_TRUNCATED`]. `None` and zero mean no limit.
+    ///
+    /// For names, values and series, the reply writer cuts the list, and the coordinator may stop
+    /// once it has found one more than this. For queries, the coordinator cuts the result, because
+    /// in M3's dialect `limit` instead limits the series that are fetched.
     pub truncate: Option<u64>,
     /// The parameter `stats`.
     pub stats: StatsLevel,

@@ -30,7 +30,7 @@ pub const RESTRICT_POLICIES_MAX: usize = 16;
 /// Which meaning the parameter `limit` of a route has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LimitParam {
-    /// Prometheus': results beyond it are omitted of the response.
+    /// Prometheus' meaning: results beyond the limit are omitted from the response.
     Truncate,
     /// M3's, the same as `M3-Limit-Max-Series`: a fetch of more series is rejected.
     Fetch,
@@ -115,8 +115,9 @@ pub(super) fn is_set(request: &Request, name: &str) -> Result<bool, ApiError> {
         .map_err(|why| ApiError::bad_parameter(name, &why.to_string()))
 }
 
-/// Rejects values that M3 does not know in two headers. The second has no effect here, because
-/// there is one sample for each time.
+/// Rejects values that M3 does not know in `M3-Read-Consistency-Level` and
+/// `M3-Iterate-Equal-Timestamp-Strategy`. The second header has no effect here, because a series
+/// has one sample for each time.
 fn check_choices(request: &Request) -> Result<(), ApiError> {
     const CHOICES: [(&str, &str, &str); 2] = [
         (

@@ -40,7 +40,7 @@ impl std::ops::AddAssign for DroppedSamples {
 }
 
 impl DroppedSamples {
-    /// The samples that cannot be read.
+    /// The number of these samples that queries cannot see. The `unaggregated` samples are visible.
     #[must_use]
     pub const fn total(self) -> u64 {
         self.deduplicated + self.relabeled + self.discarded + self.hidden

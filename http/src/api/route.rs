@@ -114,7 +114,7 @@ impl Api {
                     .and_then(|()| check_narrowing(kind, &target, request))
                     .and_then(|()| check_dry_run(kind, request))
                     .and_then(|()| self.call(kind, &target, request, now, &mut shape))
-                    // The parameters of a form are known only now.
+                    // Check again, since the parameters in a form body are known only now.
                     .and_then(|call| check_narrowing(kind, &target, request).map(|()| call));
                 Routed { shape, call }
             }
@@ -377,7 +377,8 @@ impl Api {
 
 /// Rejects extra labels and filters at the endpoints that cover all series.
 fn check_narrowing(kind: Kind, target: &Target<'_>, request: &Request) -> Result<(), ApiError> {
-    // Nothing is restricted at a write, and its sender would drop rejected samples.
+    // Skip this check for writes: a misspelled restriction exposes nothing there, and the sender
+    // would drop the rejected samples.
     if target.permission != Some(Permission::Write) {
         narrowing::check_spelling(request)?;
     }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Nodes pass it on to their peers, in JSON.
+/// A request about scrape targets. A node passes it on to its peers as JSON.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub enum ScrapeCall {

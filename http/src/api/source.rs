@@ -25,7 +25,7 @@ const TEXT_BYTES_MAX: usize = 256;
 /// The client of a request, and the dashboard or rule that it names.
 #[must_use]
 pub fn source_of(request: &Request) -> QuerySource {
-    // A listener for both families sees a client of IPv4 under an address of IPv6.
+    // A dual-stack listener sees an IPv4 client as an IPv4-mapped IPv6 address. Convert it back.
     let peer = request.peer.map(|peer| SocketAddr::new(peer.ip().to_canonical(), peer.port()));
     let mut address = peer.map(|peer| peer.to_string()).unwrap_or_default();
     if let Some(behind) = request.headers.filled("x-forwarded-for") {

@@ -95,7 +95,8 @@ impl FromStr for Url {
     }
 }
 
-/// A valid host for the header `Host`, and for connecting.
+/// Validates `host`, and returns it in two ASCII forms: for the `Host` header, and for connecting.
+/// They differ only in that the second keeps the zone of an IPv6 address.
 fn ascii_hosts(host: &str) -> Option<(String, String)> {
     let is_name = |name: &str| {
         !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c))
@@ -205,7 +206,7 @@ impl Url {
         self.address.rsplit_once(':').map_or("", |(host, _)| host)
     }
 
-    /// The URL without its login.
+    /// The URL with its query, which `Display` omits, but still without its login.
     #[must_use]
     pub fn with_query(&self) -> String {
         format!("{self}{}", self.query)
@@ -233,8 +234,8 @@ impl Url {
         Ok(Self { path, query: url.query, ..self.clone() })
     }
 
-    /// The request target of `below`, a path with an optional query that is appended to the URL's.
-    /// An empty one stands for the URL itself.
+    /// The request target for `below`, a path with an optional query, appended to this URL's path.
+    /// If `below` is empty, it is the target of this URL itself.
     pub(super) fn target(&self, below: &str) -> String {
         let Self { path, query, .. } = self;
         if below.is_empty() {

@@ -41,10 +41,11 @@ use std::cell::{Cell, RefCell};
 mod backoff;
 mod pool;
 
-/// The most that is decoded on a core. Prometheus, vmagent and Telegraf send less.
+/// The largest body that is decoded on a core, and not on a helper thread. Prometheus, vmagent and
+/// Telegraf send less.
 const CORE_LIMITS: DecodeLimits = DecodeLimits { decoded_bytes: 8 << 20, samples: 1 << 17 };
-/// The most OTLP that is decoded on a core with its labels, which takes longer for each byte than
-/// other formats. Without labels it is twice as much, which is gRPC's usual limit.
+/// The most bytes of OTLP that are decoded with labels on a core. OTLP takes longer for each byte
+/// than other formats. Without labels the limit is twice as high, which is gRPC's usual limit.
 const CORE_OTLP_BYTES: usize = 2 << 20;
 /// Bytes of a sample without a value and a time in a remote write.
 const EMPTY_SAMPLE_BYTES: usize = 2;
@@ -54,8 +55,9 @@ const SAMPLE_BYTES_MIN: usize = 16;
 const BATCH_BYTES_UNRESERVED: usize = 256 << 10;
 /// Typical upper bound on the ratio of a body's decoded size to its length.
 const USUAL_GROWTH: usize = 8;
-/// The steps in which the reservation for a large body grows. It takes much of the limit, so a
-/// guess that is far too high would reject a body that fits.
+/// The factor by which the reservation for a large body grows with each attempt. It is small
+/// because such a body takes much of the memory limit, and a guess far too high would reject a body
+/// that fits.
 const LARGE_GROWTH: usize = 2;
 
 /// Advice for OTLP samples that overwrite each other. Usually they come from several unnamed
@@ -90,8 +92,9 @@ type DecodedPoints = Result<(WriteOutcome, Families, Points), ApiError>;
 /// Held while a body is decoded.
 struct Reserved {
     _memory: MemoryReservation,
-    /// What a helper thread has decoded so far counts twice, as reserved and as resident. Other
-    /// writes that find the limit reached meanwhile must wait, and not be rejected.
+    /// While a helper thread decodes, its memory counts twice: as reserved and as resident. This
+    /// announces that memory will be released, so that other writes wait at the limit instead of
+    /// being rejected.
     _release: Option<PendingRelease>,
 }
 
@@ -102,7 +105,7 @@ struct ValidatedBody {
 }
 
 impl ValidatedBody {
-    /// Counts the samples that overwrite each other.
+    /// Converts this into a [`Body`], and counts the samples that overwrite each other.
     fn with_overwritten(mut self, format: Format) -> Body {
         let (outcome, _, points) = &mut self.decoded;
         outcome.overwritten = overwritten::find(&self.batch, points);
@@ -128,9 +131,11 @@ impl From<ValidatedBody> for Body {
 struct LargeBody {
     /// The fewest decoded bytes that a sample can have.
     sample_bytes_min: usize,
-    /// Whether its content needs a buffer besides that of the labels.
+    /// Whether the body is compressed, so that decompressing it needs a second buffer besides the
+    /// batch's.
     is_compressed: bool,
-    /// The size for which the last attempt had no memory.
+    /// The decoded size at which the next attempt starts, so that a retry after a lack of memory
+    /// skips the sizes that were too small.
     bytes_min: Cell<usize>,
 }
 
@@ -138,13 +143,15 @@ struct LargeBody {
 #[derive(Debug)]
 pub struct BodyReader {
     settings: ApiSettings,
-    /// Of the body itself. Labels that it repeats may take as much as the settings allow.
+    /// The limits for the decompressed body. Labels that decoding repeats for many samples may
+    /// exceed them, up to the limit in `settings`.
     limits: DecodeLimits,
     large: Option<LargeBody>,
     remote_write: RefCell<Decoder>,
     remote_write2: RefCell<remote_write2::Decoder>,
     native_otlp: otlp::Options,
-    /// For the paths of other databases, whose senders expect the series that those would store.
+    /// The OTLP options for paths that imitate other databases, whose senders expect the series
+    /// that those databases would store.
     compatible_otlp: otlp::Options,
     spare: SpareBatches,
     known: Backoff,
@@ -161,13 +168,15 @@ impl BodyReader {
         )
     }
 
-    /// A reader that fails with [`ErrorKind::TooLarge`] instead of working long.
+    /// A reader for use on a core. It fails with [`ErrorKind::TooLarge`] on a body that would block
+    /// the core for long.
     #[must_use]
     pub fn for_core(settings: &ApiSettings) -> Self {
         Self::with_limits(settings, CORE_LIMITS)
     }
 
-    /// A reader for a body that was too large for this one, and may well have the most samples.
+    /// A reader for use on a helper thread, for a body that was too large for this reader. It
+    /// reserves memory for as many samples as the body could hold.
     #[must_use]
     pub fn for_large_body(&self, call: &WriteCall) -> Self {
         let is_otlp = matches!(call.format, Format::Otlp | Format::OtlpJson);
@@ -238,8 +247,8 @@ impl BodyReader {
         None
     }
 
-    /// Computes the fingerprints for a call that sets its user's tenant labels and no others;
-    /// `None` for any other call.
+    /// If the call adds its user's tenant labels and no others, returns what mixes those labels
+    /// into fingerprints. `None` for any other call.
     fn relabeled(&self, call: &WriteCall) -> Option<Relabeled<'_>> {
         let map = call.map.as_ref().filter(|_| call.format.has_fingerprints())?;
         call.user.as_deref().filter(|user| map.is_of(user))?;
@@ -257,8 +266,8 @@ impl BodyReader {
         }
     }
 
-    /// Like [`Self::read_known`], for the formats whose names are translated. Does not detect
-    /// samples that overwrite each other. Afterwards call [`Self::note_names`].
+    /// Like [`Self::read_known`], for Influx, text and OTLP, whose names are translated to labels.
+    /// Does not detect samples that overwrite each other. Afterwards call [`Self::note_names`].
     pub fn read_names(&self, call: &WriteCall, body: &[u8]) -> Option<Body> {
         let key = self.key_of_names(call).filter(|_| self.names.may_try())?;
         match self.translate(call, body, Naming::Names(key)).map(Body::from) {
@@ -275,7 +284,8 @@ impl BodyReader {
         if are_known { self.names.succeeded() } else { self.names.failed() }
     }
 
-    /// `None` if the labels of a call are always needed.
+    /// The key for fingerprinting the untranslated names of a call's series; `None` if the call
+    /// always needs its labels decoded.
     fn key_of_names(&self, call: &WriteCall) -> Option<&FingerprintKey> {
         let has_names = call.format.may_join() && call.map.is_none() && call.metric_type.is_none();
         self.settings.fingerprints.as_deref().filter(|_| has_names)
@@ -340,7 +350,7 @@ impl BodyReader {
     /// The body is malformed, or there is no memory for it; none of it may be stored.
     pub fn read(&self, call: &WriteCall, body: &[u8]) -> Result<Body, ApiError> {
         let read = match call.format {
-            // Labels are only changed once they have been checked.
+            // Extra labels can be applied only to validated labels, so decode strictly.
             Format::RemoteWrite | Format::RemoteWriteZstd if call.map.is_some() => {
                 self.read_strictly(call, body)
             }
@@ -455,8 +465,10 @@ impl BodyReader {
         self.limits.samples == CORE_LIMITS.samples
     }
 
-    /// Whether a body that was too large for `bytes` may fit into more. On a core the cause may be
-    /// [`CORE_LIMITS`] instead, so a lack of memory for the retry must not reject the body.
+    /// Whether to decode a body again with a larger reservation, after it did not fit into `bytes`.
+    /// On a core, the body may really be over [`CORE_LIMITS`]. So there it is retried only if
+    /// memory is available; otherwise the retry would reject a body that a helper thread could
+    /// decode.
     fn may_retry(&self, bytes: usize, batch: &WriteBatch) -> bool {
         let bytes_max = self.settings.body_decoded_bytes_max;
         let has_room =
@@ -534,14 +546,15 @@ impl BodyReader {
         Ok(())
     }
 
-    /// A series into which the extra labels of the last body have merged several.
+    /// If the extra labels of the last body made several series identical, the labels of one such
+    /// merged series.
     pub fn take_merged(&self) -> Option<Labels> {
         self.merged.take()
     }
 
-    /// Reserves the memory to decompress a remote write of `declared` bytes beyond what `batch` has
-    /// already: for the bytes, and for the samples, which are larger than the smallest ones on the
-    /// wire.
+    /// Reserves the memory to decode a body of `declared` bytes after decompression: for the part
+    /// of those bytes that does not fit into the buffer of `batch`, and for the decoded samples,
+    /// which take more memory than on the wire.
     fn reserve(&self, declared: usize, batch: &WriteBatch) -> Result<Reserved, ApiError> {
         let large = self.large.as_ref();
         let buffer = declared.saturating_sub(batch.buffer.capacity());
@@ -599,13 +612,13 @@ fn relabel(batch: &mut WriteBatch, prints: Relabeled<'_>) {
     let samples = batch.samples.as_mut_slice().iter_mut();
     for (sample, print) in samples.zip(&mut batch.fingerprints) {
         *print = prints.of_sent(*print, sample.series.labels_len());
-        // The length that was sent is part of the fingerprint; that of the stored labels is unknown
-        // here.
+        // The fingerprint now includes the length of the labels as sent, and the length of the
+        // stored labels is unknown here. So set the length to zero.
         sample.series = SeriesRef::labels(0, 0);
     }
 }
 
-/// Splits an decompressed remote write of `len` bytes.
+/// Splits a decompressed remote write of `len` bytes into its samples, and extracts its metadata.
 fn split(decoder: &mut Decoder, len: usize, batch: &mut WriteBatch, mode: Mode) -> Decoded {
     let contents = decoder.split(len, batch, mode)?;
     let families = if contents.metadata > 0 {

@@ -26,11 +26,11 @@ const READ_BYTES: usize = 8 << 10;
 /// Free space for the first read of a body. It doubles as bytes arrive, so that a declared length
 /// takes no memory before its bytes come.
 const BODY_READ_BYTES: usize = 64 << 10;
-/// The size that a body of unknown length is admitted with.
+/// The size assumed for a chunked body, whose length is unknown, when deciding whether to admit it.
 const CHUNKED_BYTES: usize = 1 << 20;
 
-/// Size of a head's buffer up to which the memory limit is not checked. A connection keeps no
-/// larger one between two requests.
+/// A buffer for a request's head may grow to this size without a check of the memory limit. A
+/// larger buffer is not kept between two requests.
 const SMALL_HEAD_BYTES: usize = 4 * READ_BYTES;
 
 /// Most memory that a parsed head of `len` bytes takes. A byte of a header that is not UTF-8
@@ -41,8 +41,9 @@ fn parsed_bytes_max(len: usize) -> u64 {
     (3 * len + 3 * params * size_of::<(String, String)>()) as u64
 }
 
-/// Whether a connection that begins with these bytes is one of HTTP/2. Where that is preferred, it
-/// also reports the bytes that are no HTTP at all.
+/// Whether a connection that begins with the bytes `first` is handed to the HTTP/2 server. With
+/// `PreferHttp2`, that includes bytes that are neither HTTP/1 nor TLS, so that the HTTP/2 server
+/// reports the error.
 fn is_http2(first: &[u8], protocols: Protocols) -> bool {
     match protocols {
         Protocols::Http1 => false,
@@ -302,8 +303,8 @@ impl<H: Handler> Connection<'_, H> {
                 return Err(CloseReason::Silent);
             }
 
-            // Only before more is read: if many requests arrived at once, the first must not move
-            // all the others.
+            // Compact only just before reading more. If many pipelined requests arrived at once,
+            // compacting after each would move all the others every time.
             self.compact();
 
             let span = if idle {
@@ -346,7 +347,8 @@ impl<H: Handler> Connection<'_, H> {
             parsed
         };
         let head = match parse(self.shared.limits.body_bytes, &mut self.request) {
-            // Only the parsed head tells whether the limit applies.
+            // The limit does not apply to streamed bodies, but only the parsed head shows whether
+            // this is one. So parse it again without the limit.
             Err(WireError::BodyTooLong { .. }) if handler.streams_body(&self.request) => {
                 parse(usize::MAX, &mut self.request)?
             }
@@ -606,7 +608,8 @@ impl<H: Handler> Connection<'_, H> {
                     return Ok(next.is_ok());
                 }
 
-                // A write that the kernel takes at once lets no other task run.
+                // A write that the kernel accepts at once does not yield, so let other tasks run
+                // here.
                 m3_io::yield_now().await;
 
                 let filled = pin!(rest.next(chunks.open(&mut out)));
@@ -630,7 +633,8 @@ impl<H: Handler> Connection<'_, H> {
         self.write_within(bytes, self.shared.limits.write_timeout).await
     }
 
-    /// Writes to a client that may read nothing for `pause_max`.
+    /// Writes all `bytes`, and returns the buffer. Fails if the client reads nothing for
+    /// `pause_max`, or if the whole write takes too long.
     async fn write_within(
         &self,
         bytes: Vec<u8>,

@@ -85,7 +85,8 @@ pub(super) fn no_memory(
     retry_later(request, ApiError::no_memory(&what, budget))
 }
 
-/// The `error` in the format of a write, and 429 for any other request.
+/// A response that asks the client to retry later. A write gets `error` in its protocol's format,
+/// and any other request gets a 429.
 pub(super) fn retry_later(request: &Request, error: ApiError) -> Response {
     if let Some(format) = write_format(request) {
         return format.render(Err(error));

@@ -26,7 +26,7 @@ pub enum ResponseError {
     Missing,
     #[error("the connection was closed before the end of the response")]
     Cut,
-    /// Has the first bytes.
+    /// The response is not HTTP. The text is its first bytes.
     #[error(
         "the response is not HTTP/1.1, it begins with {0:?}: check the port, and whether it needs \
          https://"
@@ -52,7 +52,7 @@ impl From<WireError> for ResponseError {
 pub struct ResponseHead {
     pub status: u16,
     pub headers: Headers,
-    /// Whether the body ends with the connection, so that a cut looks like its end.
+    /// Whether the body ends when the connection closes, so that a truncated body looks complete.
     pub ends_with_connection: bool,
 }
 
@@ -272,7 +272,8 @@ impl Gzip {
                 self.stream = Decompress::new_gzip(15);
             }
 
-            // A caller that has guessed the length should not have its buffer moved.
+            // Stay within the spare capacity, so that a buffer which the caller has sized is not
+            // reallocated.
             let spare = out.capacity() - len;
             let room = if spare == 0 { PIECE_BYTES_MAX } else { spare.min(PIECE_BYTES_MAX) };
             out.resize(len + room, 0);

@@ -1,22 +1,23 @@
-//! The annotations about deltas. They explain why a result differs from that of a cumulative
-//! counter, so they are also shown in M3's dialect and in the health of rules.
+//! Annotations about metrics of delta temporality. They explain why a result differs from that of a
+//! cumulative counter, so they are also shown in M3's dialect and in the health of rules.
 //!
-//! A partial result carries them as infos, which nodes of every release can decode. The root tells
-//! them from the others by the beginning of their text.
+//! A partial result carries them as ordinary infos, which nodes of every release can decode. The
+//! root (the core that runs the query) recognizes them by the prefix of their text.
 
 use super::{Annotations, Pos};
 use m3_metric::quote::quote;
 
 const PREFIX: &str = "the delta metric ";
 
-/// What there is to say about a metric of deltas.
+/// The kinds of annotation about a metric of delta temporality.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DeltaNote {
-    /// A fragment has used its stored samples. The root replaces or removes this note.
+    /// A marker that a fragment has used the deltas as plain samples. The core that runs the query
+    /// replaces it by another note or removes it, depending on what the query does with them.
     Read,
     /// The result is meaningful for deltas, but is not that of a cumulative counter.
     Samples,
-    /// The result needs the total of a counter.
+    /// The query needs a counter's running total, which deltas do not have.
     NoTotal,
     Idle,
     Cut,
@@ -61,8 +62,9 @@ impl Annotations {
         self.info(&format!("{PREFIX}{}{}", quote(metric), note.text()), pos);
     }
 
-    /// Moves the annotations about deltas out of those of a `partial` result. `of_read` is called
-    /// for what [`DeltaNote::Read`] becomes.
+    /// Moves the annotations about deltas from a `partial` result into `self`. Each
+    /// [`DeltaNote::Read`] marker is replaced by the note that `of_read` returns, or is dropped if
+    /// that is `None`.
     pub(crate) fn take_deltas(
         &mut self,
         partial: &mut Self,

@@ -13,9 +13,11 @@ use crate::work::ROW_CELLS;
 use m3_metric::slices;
 
 impl Evaluator {
-    /// The rows of all cores, in order of their labels unless the query is large and needs none. If
-    /// `renamed`, the rows have lost labels that distinguished them, and rows with equal labels are
-    /// merged, from whichever core. The only step is repeated over `repeat` steps.
+    /// Merges the results that all cores sent for `fragment` into the rows of plan node `at`. The
+    /// rows are sorted by labels, unless the query is large and their consumer needs no order.
+    ///
+    /// `renamed` means that the metric name is dropped, so rows that now have equal labels are
+    /// merged. With `repeat`, the fragment has one step, whose value is copied to that many steps.
     pub(super) async fn leaf(
         &mut self,
         at: usize,

@@ -27,7 +27,7 @@ const SORT_WARNING: &str =
 pub(super) struct Operation {
     pub(super) op: Op,
     pub(super) grid: Grid,
-    /// The grid of the first input.
+    /// The evaluation times of the node's first input.
     source_grid: Grid,
     counting: Counting,
 }
@@ -207,7 +207,8 @@ async fn floats(mut rows: Vec<Row>) -> Vec<Row> {
     rows
 }
 
-/// The floats of one step in order of value; NaN comes last either way.
+/// `sort` and `sort_desc` of an instant vector: drops histograms, and orders the floats by value.
+/// NaN comes last in both directions.
 async fn sort(rows: Vec<Row>, descending: bool) -> Data {
     let mut rows = floats(rows).await;
     slices::sort_by(&mut rows, |a, b| {

@@ -1,4 +1,5 @@
-//! Range functions at the root: over subqueries, and where arguments change from step to step.
+//! Range functions that the core running the query evaluates itself: those over subqueries, and
+//! those whose scalar arguments change from step to step.
 
 use crate::counts::StepCounts;
 use crate::error::QueryError;
@@ -22,7 +23,7 @@ pub(super) struct WindowTask {
     counting: Counting,
     source: Source,
     args: Vec<ScalarArg>,
-    /// The number of pieces that paused within a series.
+    /// How often the evaluation has paused in the middle of a series. Each pause adds one piece.
     pauses: usize,
     /// The current series: its labels, and its results so far.
     row: Row,
@@ -96,7 +97,8 @@ impl WindowTask {
         }
     }
 
-    /// Counts the samples of each window. Those of a subquery were read before.
+    /// Adds the samples of each window to the query's statistics. The samples of a subquery do not
+    /// count as read from storage, since its selectors have counted those.
     fn count_windows(&self, counts: &mut StepCounts) {
         let is_read = matches!(self.source, Source::Raw(_));
         let mut found = StepCounts::default();
@@ -131,8 +133,8 @@ impl WindowTask {
     }
 }
 
-/// The histograms of a subquery. They are not adjacent in their series, so their counter reset
-/// hints do not apply.
+/// Converts a subquery's histograms from steps to timestamps, and clears their counter reset hints.
+/// A hint refers to the previous stored sample, which the subquery may have skipped.
 fn of_subquery(histograms: &Histograms, grid: Grid) -> Vec<(i64, Arc<Histogram>)> {
     let forget = |found: &Arc<Histogram>| match found.reset_hint {
         ResetHint::Reset | ResetHint::NoReset => {

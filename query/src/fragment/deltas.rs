@@ -1,8 +1,9 @@
-//! Series of deltas in a fragment (decision 0073).
+//! Evaluates a fragment over series of delta temporality (decision 0073).
 //!
-//! Whatever depends only on how much a counter grows is computed as for a cumulative one. All else
-//! sees the stored samples, and the partial result says so. The root knows what becomes of them,
-//! and chooses the annotation (`plan/deltas.rs`).
+//! Functions that depend only on how much a counter grows, such as `rate`, give the result that a
+//! cumulative counter would. Everything else sees the deltas as plain samples, and the partial
+//! result is marked with `DeltaNote::Read`. The core that runs the query knows how those samples
+//! are used further, and chooses the annotation for the user (`plan/deltas.rs`).
 
 use super::eval::metric_of;
 use super::{FragmentEval, SeriesWork};
@@ -18,7 +19,7 @@ use m3_metric::is_stale;
 use m3_metric::labels::{DELTA, DELTA_STATISTIC};
 
 impl FragmentEval {
-    /// Adds a series that has a label of `temporality`.
+    /// Adds a series that has the label `__temporality__`, whose value is `temporality`.
     #[inline(never)]
     pub(super) fn push_with_temporality(
         &mut self,
@@ -113,7 +114,8 @@ impl FragmentEval {
         if doubts.cuts_intervals {
             self.annotations.note_deltas(DeltaNote::Cut, metric, pos);
         }
-        // Interpolating would need the next point, which the window may not depend on.
+        // For deltas, `smoothed` does not interpolate: that would need the point after the window,
+        // and a step must not depend on later points. Tell the user.
         if self.has_edges(Edges::Smoothed) && most > 0 {
             self.annotations.note_deltas(DeltaNote::Samples, metric, pos);
         }
@@ -123,7 +125,7 @@ impl FragmentEval {
         self.end_portion(canonical, samples, row, most)
     }
 
-    /// The place in the query that annotations name.
+    /// The position in the query text that annotations refer to.
     fn position(&self) -> Pos {
         match (&self.fragment.work.series, &self.fragment.work.aggregation) {
             (SeriesWork::Range { call, .. }, _) => call.pos,
@@ -144,7 +146,8 @@ impl FragmentEval {
         }
     }
 
-    /// Whether any step uses a sample. More were read, and those must not cause an annotation.
+    /// Whether any sample lies in the window of some step. Storage may return samples outside all
+    /// windows, and those must not cause an annotation.
     fn has_sample_in_window(&self, samples: &Samples<'_>) -> bool {
         let has_sample = |after_ms: i64, end_ms: i64| {
             let floats = &samples.times_ms[..samples.times_ms.partition_point(|ms| *ms <= end_ms)];
@@ -169,7 +172,8 @@ impl FragmentEval {
     }
 }
 
-/// The sum of the floats of each step that has any, at the last millisecond of the step.
+/// Sums the float samples of each step of `lookup`. Returns one sample for each step that has any,
+/// with the time of the step's last millisecond.
 fn sums_of_steps(lookup: &Grid, samples: &Samples<'_>) -> (Vec<i64>, Vec<f64>) {
     let mut times_ms: Vec<i64> = Vec::new();
     let mut sums: Vec<f64> = Vec::new();

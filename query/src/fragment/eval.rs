@@ -19,7 +19,7 @@ use m3_metric::Labels;
 use m3_metric::labels::{METRIC_NAME, fields, temporality};
 use m3_metric::slices::{self, Pace};
 
-/// Bytes of a series in a result besides its samples, with labels of the usual length.
+/// The estimated bytes of a series in a result, without its samples, for labels of typical length.
 pub(super) const ROW_BYTES: u64 = 512;
 
 /// What collects the results.
@@ -40,16 +40,16 @@ pub struct FragmentEval {
     sink: Sink,
     instants: Instants,
     pub(super) scratch: Scratch,
-    /// The cells of the last series, kept to reuse their memory.
+    /// The buffer of the last series' values, kept so that the next series reuses its memory.
     pub(super) row: Vec<f64>,
-    /// The results so far of a series that has steps left.
+    /// The results so far of a series whose evaluation has paused before its last step.
     pub(super) begun: Option<Row>,
     series_fetched: u64,
     samples_fetched: u64,
     pub(super) counts: StepCounts,
-    /// The samples in `sink`.
+    /// The number of samples in `sink`.
     held: u64,
-    /// The groups that a fold had when its cells were last counted.
+    /// How many groups the aggregation in `sink` had when `held` was last updated.
     groups_counted: usize,
     pub(super) annotations: Annotations,
     /// The metric whose name was checked last.
@@ -84,7 +84,8 @@ impl FragmentEval {
         }
     }
 
-    /// Sets the present time. Deltas of the last moments are then awaited, and not taken for zero.
+    /// Sets the current time. A delta that was due just before it is assumed to be still on its
+    /// way, instead of meaning that there were no events.
     #[must_use]
     pub const fn at_present(mut self, now_ms: i64) -> Self {
         self.now_ms = now_ms;
@@ -105,13 +106,14 @@ impl FragmentEval {
         Ok(())
     }
 
-    /// Whether the series of the last [`Self::push_some`] has to be pushed again.
+    /// Whether the last [`Self::push_some`] paused, and must be called again with the same series.
     #[must_use]
     pub const fn has_steps_left(&self) -> bool {
         self.begun.is_some()
     }
 
-    /// The work done since the last call, in samples, not counting reading them.
+    /// The evaluation work since the last call, in units of one sample. Reading from storage is not
+    /// included.
     #[inline]
     pub fn take_work(&mut self) -> usize {
         self.fragment.steps().saturating_add(self.scratch.portion.take_spent())
@@ -135,7 +137,7 @@ impl FragmentEval {
         }
     }
 
-    /// Evaluates the samples as they are.
+    /// Evaluates a series without the special handling of deltas.
     #[inline]
     pub(super) fn push_samples(
         &mut self,
@@ -288,9 +290,10 @@ impl FragmentEval {
         })
     }
 
-    /// Counts the results that are held for a fold.
+    /// Updates `held` from the size of the aggregation, if that may have grown noticeably.
     fn count_cells(&mut self) {
-        // Counting the cells of every group at every push would cost as much as the fold.
+        // Counting visits every group, so doing it for each series would cost as much as
+        // aggregating.
         if let Sink::Fold(fold) = &self.sink
             && (self.series_fetched.is_power_of_two()
                 || fold.group_count() > self.groups_counted + self.groups_counted / 8)
@@ -372,8 +375,8 @@ impl FragmentEval {
         samples.saturating_mul(SAMPLE_BYTES).saturating_add(rows as u64 * ROW_BYTES)
     }
 
-    /// Takes over the series or groups of another core's result, in slices. Its annotations and
-    /// counts stay there.
+    /// Moves the series or groups of another core's result into this evaluation, pausing regularly.
+    /// The annotations and sample counts stay in `other`.
     pub async fn take_from(&mut self, other: &mut Partial) -> Result<(), QueryError> {
         let empty = Self::new(&self.fragment).finish().body;
         let mut pace = Pace::default();
@@ -400,7 +403,8 @@ impl FragmentEval {
         self.check(0)
     }
 
-    /// Gives all that was [taken](Self::take_from) to one of those results.
+    /// Stores everything that [`Self::take_from`] has merged in `other`, which is one of the
+    /// results that it has emptied.
     pub fn finish_into(self, other: &mut Partial) {
         other.body = self.finish().body;
     }
@@ -444,7 +448,8 @@ impl Sink {
     }
 }
 
-/// The groups of an aggregation, which are made from the labels as they are stored.
+/// The aggregation's grouping, adapted to labels as they are stored: it ignores the labels that the
+/// fragment strips or drops.
 pub(super) fn grouping_of(fragment: &Fragment, aggregation: &Aggregation) -> Grouping {
     let strip = fragment.work.strip.iter().map(String::as_str);
     let metadata = METADATA.into_iter().filter(|_| fragment.drops_metadata());

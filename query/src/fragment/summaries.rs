@@ -1,4 +1,5 @@
-//! Series of which some parts are only known by their summaries.
+//! Evaluates a fragment over a series in which summaries (count, sum, extremes and so on) replace
+//! some runs of samples.
 
 use super::{FragmentEval, SeriesWork};
 use crate::error::QueryError;

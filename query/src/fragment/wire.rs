@@ -1,8 +1,9 @@
 //! The wire format of fragments and partial results between nodes.
 //!
-//! A partial is decoded together with its fragment, so it repeats nothing from it. Floats keep
-//! their bits and compensated sums both of their parts; the candidates of a ranking are rows. So
-//! partials of other nodes merge like those of other cores, to the same bits.
+//! A partial is decoded together with its fragment, so it repeats nothing from it. Floats are sent
+//! bit for bit, a compensated sum is sent with its error term, and the candidates of `topk` and
+//! `bottomk` are sent as rows. So merging the partials of other nodes gives exactly the same floats
+//! as merging those of other cores.
 //!
 //! New fields are appended to a message, where older nodes ignore them.
 
@@ -28,7 +29,7 @@ impl Fragment {
         self.write(out);
     }
 
-    /// A hash of all that the result depends on. The limit of samples is not part of it.
+    /// A hash of the selection, the computation and the options, except the limit on samples.
     #[must_use]
     pub fn digest(&self) -> u32 {
         let mut bytes = Vec::new();
@@ -129,7 +130,7 @@ impl Partial {
             }
             (2, None) if is_raw => {
                 let (first_ms, last_ms) = fragment.work.series.needs_ms();
-                // A smoothed window has a sample at its start, which is exclusive.
+                // `smoothed` interpolates a sample at the window's start, 1 ms before `first_ms`.
                 let known = first_ms.saturating_sub(1)..=last_ms;
                 let is_known = |row: &RawRow| row.times().all(|time_ms| known.contains(&time_ms));
                 let rows = from.list(|from| {

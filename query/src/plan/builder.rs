@@ -21,7 +21,7 @@ pub(crate) struct Leaf {
     pub(crate) work: SeriesWork,
     /// Whether the result of its only step is valid for all steps.
     pub(crate) repeats: bool,
-    /// Whether series lose their names, so that two may become one.
+    /// Whether the metric name is dropped, so that two series may end up with equal labels.
     pub(crate) drops_name: bool,
     /// See [`Selection::open_end`].
     pub(crate) open_end: bool,

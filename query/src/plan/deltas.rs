@@ -1,4 +1,5 @@
-//! What a query makes of the stored samples of deltas, where a cumulative counter has totals.
+//! Chooses the annotation for a query that uses deltas as plain samples, where the user may expect
+//! the running totals of a cumulative counter.
 
 use super::Plan;
 use super::node::Op;
@@ -13,7 +14,7 @@ use m3_metric::labels::TEMPORALITY;
 enum Use<'a> {
     /// It becomes the query's result, perhaps with other labels.
     Shown,
-    /// Only which series it has matters.
+    /// Only the existence of its series matters, not their values, as in `count(x)` or `absent(x)`.
     Presence,
     /// This is the first operation that computes with its values.
     Computed(&'a Op),
@@ -24,8 +25,9 @@ const fn counts_series(op: AggregateOp) -> bool {
 }
 
 impl Plan {
-    /// The annotation for a fragment that has used such samples. There is none if only their
-    /// presence matters, if the result shows their label, or if the selector asks for them.
+    /// The annotation for a `fragment` that has used deltas as plain samples. There is none if only
+    /// the existence of the series matters, if they reach the result unchanged (which then shows
+    /// their `__temporality__` label), or if the selector names that label.
     pub(crate) fn note_for_deltas(&self, fragment: usize) -> Option<DeltaNote> {
         let is_own = |op: &Op| {
             matches!(op, Op::Leaf { fragment: own, .. } | Op::RawLeaf { fragment: own }
@@ -47,7 +49,8 @@ impl Plan {
         let aggregation = of_leaf.work.aggregation.as_ref().map(|aggregation| aggregation.op);
         let used = self.use_of(leaf);
 
-        // A subquery repeats or skips samples, whoever asks for them.
+        // A subquery repeats or skips deltas, so `rate` over it is wrong even if the selector names
+        // `__temporality__`.
         if let Use::Computed(Op::Window(call)) = used
             && function.is_none()
             && call.function.needs_only_growth()

@@ -36,43 +36,44 @@ pub(crate) enum Op {
     Text(Literal),
     /// `time()`
     Time,
-    /// The rows of a fragment; `renamed` if the cores dropped the metric names, so that rows of
-    /// different series may have equal labels. With `repeats` their only sample holds for all
-    /// steps.
+    /// The rows of a fragment. `renamed` means that the metric names are dropped, so rows of
+    /// different series may have equal labels. `repeats` means that each row has one sample, which
+    /// is the value of all steps.
     Leaf {
         fragment: usize,
         repeats: bool,
         renamed: bool,
     },
-    /// The series of a fragment with their own times.
+    /// The series of a fragment, with their samples' own timestamps instead of steps.
     RawLeaf {
         fragment: usize,
     },
-    /// Rows as series with their own times.
+    /// Converts rows with one value per step into series of timestamped samples.
     Points,
-    /// A range function at the root: the series, then the scalar arguments.
+    /// A range function that is not pushed down to the cores. Inputs: the series, then the scalar
+    /// arguments.
     Window(RangeCall),
-    /// `absent_over_time`: presence in each window.
+    /// `absent_over_time`. Its input has a sample at each step whose window is not empty.
     AbsentOverTime(Labels),
-    /// `absent`: the vector.
+    /// `absent` of a vector.
     Absent(Labels),
-    /// Delayed name removal: the vector.
+    /// Removes the metric names from a vector, for delayed name removal.
     DropNames,
     /// `-x` of a scalar or a vector.
     Negate,
-    /// Two scalars.
+    /// A binary operator between two scalars.
     ScalarBinary(BinaryOp),
     /// `min_of` or `max_of` of two scalars.
     ScalarExtreme {
         max: bool,
     },
-    /// A vector and a scalar, in the order of the text.
+    /// A binary operator between a vector and a scalar. The inputs are in the order of the query.
     VectorScalar(VectorScalarCall),
-    /// Two vectors.
+    /// A binary operator between two vectors.
     Binary(BinaryCall),
-    /// The parameter if there is one, then the vector.
+    /// An aggregation. Inputs: the parameter if there is one, then the vector.
     Aggregate(AggregateCall),
-    /// The vector, then scalars.
+    /// A function of each sample, such as `abs`. Inputs: the vector, then the scalar arguments.
     Map(MapFunction),
     /// A date function of the evaluation time.
     DateNow(DatePart),
@@ -80,24 +81,25 @@ pub(crate) enum Op {
     ToVector,
     /// `scalar(v)`
     ToScalar,
-    /// `sort`, `sort_desc`: the vector.
+    /// `sort` or `sort_desc` of a vector.
     Sort {
         descending: bool,
     },
-    /// `sort_by_label`, `sort_by_label_desc`: the vector.
+    /// `sort_by_label` or `sort_by_label_desc` of a vector.
     SortByLabel {
         names: Vec<String>,
         descending: bool,
     },
-    /// `label_replace`, `label_join`: the vector.
+    /// `label_replace` or `label_join` of a vector.
     Label(LabelChange),
-    /// `info`: the vector, then the info series.
+    /// `info`. Inputs: the vector, then the info series.
     Info(InfoCall),
-    /// The histograms' functions: scalars, then the vector.
+    /// `histogram_quantile` and related functions. Inputs: the scalar arguments, then the vector.
     Histogram(HistogramCall),
-    /// A function that only sees samples which do not exist here: the vector.
+    /// Ignores its input vector and returns an empty one. It stands for `start_timestamp` of an
+    /// argument that has no start timestamps.
     Nothing,
-    /// A sort in a range query, which leaves the order alone: the vector.
+    /// A sort function in a range query, where it does not change the order of its input vector.
     SortInRange {
         warning: Option<Pos>,
         keeps_histograms: bool,

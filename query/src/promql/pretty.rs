@@ -12,8 +12,8 @@ use std::fmt::{self, Display, Write, from_fn};
 
 /// Bytes of an expression that stays on one line.
 const LINE_BYTES_MAX: usize = 100;
-/// Levels by which a line is indented. A chain of ten thousand operators has as many levels, and
-/// its text would grow by their square.
+/// The deepest indentation. A chain of 10,000 operators has 10,000 levels, so without a limit its
+/// text would grow quadratically.
 const INDENT_LEVELS_MAX: usize = 64;
 
 /// The text of `expr` over as many lines as it needs, with the matchers of each selector sorted.
@@ -75,7 +75,8 @@ fn indent(out: &mut String, level: usize) {
     out.push_str(&SPACES[..2 * level.min(INDENT_LEVELS_MAX)]);
 }
 
-/// Appends `expr` at `level`; its first line is indented unless something precedes it.
+/// Appends `expr` at indentation `level`. Its first line is indented only if `indented`, which is
+/// false where other text precedes it on the line.
 fn lay_out(out: &mut String, expr: &Expr, level: usize, indented: bool) {
     let begin = |out: &mut String| indent(out, if indented { level } else { 0 });
     match &expr.kind {
@@ -170,7 +171,7 @@ fn lay_out_from_left(
     level: usize,
     indented: bool,
 ) {
-    // The operators whose whole left side fits a line with them.
+    // Count how many leading operators, with their operands, fit on one line with `first`.
     let mut line = Line(LINE_BYTES_MAX);
     let mut joined = 0;
     if write!(line, "{first}").is_ok() {

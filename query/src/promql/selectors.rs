@@ -2,23 +2,24 @@
 
 use super::{BinaryOp, Cardinality, DurationExpr, Expr, ExprKind, Operation, VectorSelector};
 
-/// A selector with what is around it.
+/// A selector in an expression, with what the enclosing expression does to it.
 #[derive(Clone, Copy, Debug)]
 pub struct SelectorUse<'a> {
     pub selector: &'a VectorSelector,
     /// Zero for an instant selector.
     pub range_ms: i64,
-    /// The sum of its range and those of the subqueries around it.
+    /// The selector's range plus the ranges of all subqueries around it.
     pub reach_ms: i64,
-    /// Likewise for the offsets.
+    /// The selector's offset plus the offsets of all subqueries around it.
     pub offset_ms: i64,
-    /// The innermost function that it is an argument of, or empty.
+    /// The name of the innermost function call around the selector; empty if there is none.
     pub function: &'static str,
     pub combined: Combined,
 }
 
-/// Whether an element of the result may depend on series of a selector that have other values of
-/// these labels, because of an aggregation, a join or a function that sets them.
+/// Whether one element of a query's result may depend on series with another `job`, or another
+/// `instance`, than the element has. Aggregations, joins and functions that set labels cause that.
+/// For example, `sum by (job) (x)` combines instances but not jobs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Combined {
     pub jobs: bool,
@@ -33,7 +34,7 @@ impl Combined {
         Self { jobs: is_dropped("job"), instances: is_dropped("instance") }
     }
 
-    /// For a label that is replaced.
+    /// What is combined by an operation that overwrites `label`.
     #[must_use]
     pub fn setting(label: &str) -> Self {
         Self { jobs: label == "job", instances: label == "instance" }
@@ -45,7 +46,9 @@ impl Combined {
     }
 }
 
-/// What a join combines of its left and its right side. The result has the labels of the other.
+/// What a binary operation combines of its left and of its right operand. The "one" side of a join
+/// is combined over the labels that are not matched on. The "many" side keeps its labels in the
+/// result, except those that `group_left` or `group_right` overwrites.
 fn joined_sides(operation: &Operation) -> [Combined; 2] {
     let none = Combined::default();
     let Some(matching) = &operation.matching else { return [none; 2] };
@@ -66,7 +69,7 @@ fn length_ms(duration: Option<&DurationExpr>) -> i64 {
 }
 
 impl Expr {
-    /// All selectors in it, in the order of the text.
+    /// All selectors in the expression, in the order of the text.
     #[must_use]
     pub fn selectors(&self) -> Vec<&VectorSelector> {
         self.selector_uses().into_iter().map(|one| one.selector).collect()
@@ -75,7 +78,8 @@ impl Expr {
     #[must_use]
     pub fn selector_uses<'a>(&'a self) -> Vec<SelectorUse<'a>> {
         let mut found = Vec::new();
-        // The last one is next, so that the stack does not depend on how deep the tree is.
+        // An explicit stack instead of recursion, so that a deep tree cannot overflow the call
+        // stack.
         let mut open = vec![(self, [0_i64; 2], "", Combined::default())];
 
         while let Some((expr, outer_ms, function, combined)) = open.pop() {

@@ -1,10 +1,12 @@
-//! The functions that depend only on how much a counter grows, for a series of deltas.
+//! Evaluates `rate`, `increase` and the other functions that depend only on a counter's growth, for
+//! a series of deltas.
 //!
-//! `increase` is the sum of the window, so that adjacent windows count each point once. The others
-//! use the [`Cover`] of a step: the intervals that a cumulative counter's samples would enclose.
+//! `increase` is the sum of the window's points, so that adjacent windows count each point once.
+//! The other functions use the [`Cover`] of a step: the export intervals that would lie between the
+//! window's first and last sample if the counter were cumulative.
 //!
-//! Always holds: the result of a step depends on no later point, and on none that is more than
-//! [`IDLE_MAX`] before its window. So it is the same in every range, and may be cached.
+//! Invariant: the result of a step depends on no later point, and on no point more than
+//! [`IDLE_MAX`] before its window. So it does not depend on the query's range, and may be cached.
 
 mod cover;
 
@@ -20,36 +22,39 @@ use m3_metric::deltas::IDLE_MAX;
 use m3_metric::{Histogram, ResetHint, is_stale};
 use std::borrow::Cow;
 
-/// A series that is silent for less still has a value for a selector, as a cumulative one has.
+/// A series is reported as idle only after this long without a point. Until then a selector still
+/// finds its last point, within the default lookback.
 const SILENCE_NOTED_FROM_MS: i64 = 300_000;
 
-/// A function and its windows.
+/// A range function over deltas, and its windows.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DeltaCall {
     pub(crate) function: RangeFunction,
     pub(crate) range_ms: i64,
-    /// One if a cumulative counter's window would include its left edge, otherwise zero.
+    /// 1 if a cumulative counter's window would include its left edge, otherwise 0.
     pub(crate) edge_ms: i64,
-    /// Whether the window is `anchored`, so that a cumulative counter's rate is that of its sum.
+    /// Whether the selector is `anchored`. The rate is then the window's sum divided by its length,
+    /// as it would be for a cumulative counter.
     pub(crate) is_anchored: bool,
     /// Where the windows end.
     pub(crate) lookup: Grid,
-    /// The present, shortly before which points may be missing because they are on their way.
+    /// The current time. Points that were due shortly before it may still be on their way.
     pub(crate) now_ms: i64,
 }
 
-/// In what the results of some step may differ from those of a cumulative counter.
+/// The reasons why the result of some step may differ from that of a cumulative counter. Each
+/// causes an annotation.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Doubts {
-    /// The series has fallen silent, and was taken to count zero.
+    /// The series has stopped sending points, and its growth was taken to be zero.
     pub(crate) is_idle: bool,
-    /// The window has more or fewer points than is in proportion to its length.
+    /// The export interval does not divide the range, so a window has too many or too few points.
     pub(crate) cuts_intervals: bool,
     /// The result is an average over the interval of the slowest of several writers.
     pub(crate) has_slower_writer: bool,
 }
 
-/// What a walk has found besides its results.
+/// What [`DeltaCall::walk`] has found besides the values of the steps.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Walked {
     /// The most samples in a window.
@@ -59,7 +64,8 @@ pub(crate) struct Walked {
 }
 
 impl DeltaCall {
-    /// Evaluates the next portion of a series' steps.
+    /// Evaluates the steps of one series into `row`. A long evaluation stops early, and the next
+    /// call continues it.
     pub(crate) fn walk(
         &self,
         samples: &Samples<'_>,
@@ -114,7 +120,8 @@ impl DeltaCall {
         walked
     }
 
-    /// The points that count at a step; `None` if it has no result.
+    /// The points that count for the step whose window ends at `end_ms`; `None` if the step has no
+    /// result.
     fn cover(&self, timeline: &Timeline, end_ms: i64, doubts: &mut Doubts) -> Option<Cover> {
         let silence_ms = end_ms.saturating_sub(timeline.last_ms(end_ms)?);
         if silence_ms >= self.range_ms.saturating_add(IDLE_MAX.to_ms()) {
@@ -229,7 +236,7 @@ impl DeltaCall {
         if self.function == RangeFunction::Resets { delta < 0.0 } else { delta != 0.0 }
     }
 
-    /// The function's value if the counter has grown by `total` in the time of a cover.
+    /// The function's value if the counter has grown by `total` during `cover.length_ms`.
     fn result_of(&self, total: f64, cover: &Cover) -> f64 {
         match self.function {
             RangeFunction::Rate | RangeFunction::Irate | RangeFunction::Deriv => {

@@ -1,9 +1,10 @@
-//! Windows over a series of which some parts are only known by their summaries (decision 0086).
+//! Evaluates windows over a series in which summaries replace some runs of samples (decision 0086).
 //!
-//! Each summary becomes two samples, at the times of its first and its last one. Their values
-//! depend on the function: for `sum_over_time` they are the sum and its rounding error, for
-//! `max_over_time` both are the maximum, and for `rate` they are the first and the last value. So
-//! the usual code evaluates the windows, and only corrects numbers of samples and counter resets.
+//! Each summary becomes two stand-in samples, at the times of the first and the last sample that it
+//! replaces. Their values depend on the function: for `sum_over_time` they are the sum and its
+//! rounding error, for `max_over_time` both are the maximum, and for `rate` they are the first and
+//! the last value. So the usual code evaluates the windows, and only has to correct sample counts
+//! and counter resets.
 //!
 //! Invariant: a window contains all samples of a summary, or none.
 
@@ -13,7 +14,8 @@ use crate::samples::Samples;
 use m3_metric::is_stale;
 use m3_metric::summary::Summary;
 
-/// Shorter windows seldom contain all of a series' samples in a block file.
+/// Summaries are used only for ranges of at least this length. A shorter window seldom contains all
+/// samples that a series has in a block file.
 const RANGE_MS_MIN: i64 = 24 * 60 * 60 * 1000;
 
 /// Where the windows of a function that can use summaries begin and end.
@@ -48,7 +50,7 @@ impl WindowEdges {
     /// Whether some window may contain only a part of the time from `first_ms` to `last_ms`.
     #[must_use]
     pub fn divide(&self, first_ms: i64, last_ms: i64) -> bool {
-        // A window ends after its last millisecond, unless the query has open ends.
+        // An end at exactly `last_ms` counts too, since a query with open ends omits that sample.
         self.has_end_within(first_ms, last_ms)
             || self.has_end_within(
                 first_ms.saturating_add(self.reach_ms),
@@ -65,13 +67,13 @@ impl WindowEdges {
     }
 }
 
-/// The samples between the two that stand for a summary.
+/// The samples of a summary that lie between its two stand-in samples, and so are not evaluated.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Omission {
-    /// The index of the second one.
+    /// The index of the summary's second stand-in sample.
     pub(crate) at: usize,
     pub(crate) count: usize,
-    /// The samples that this omission and those before it have.
+    /// The `count` of this omission plus those of all earlier omissions.
     total: usize,
     drops: f64,
 }
@@ -81,8 +83,8 @@ pub(crate) struct Omission {
 pub(crate) struct Omissions(Vec<Omission>);
 
 impl Omissions {
-    /// Returns the times and values that stand for `samples`, without stale markers, and keeps what
-    /// they omit.
+    /// Merges the floats of `samples` with two stand-in samples for each summary, and returns their
+    /// times and values without stale markers. Records in `self` what the stand-ins omit.
     pub(crate) fn merge(&mut self, function: F, samples: &Samples<'_>) -> (Vec<i64>, Vec<f64>) {
         let len = samples.values.len() + 2 * samples.summaries.len();
         let mut merged = (Vec::with_capacity(len), Vec::with_capacity(len));
@@ -125,7 +127,7 @@ impl Omissions {
         self.0.is_empty()
     }
 
-    /// The number of samples that the indexes `low..high` stand for.
+    /// The number of stored samples that the merged samples `low..high` stand for.
     #[inline]
     pub(super) fn count_between(&self, low: usize, high: usize) -> usize {
         if self.is_empty() {
@@ -139,7 +141,8 @@ impl Omissions {
         before.last().map_or(0, |omission| omission.total)
     }
 
-    /// Adds the summaries that contain a counter reset to the ascending indexes of `resets`.
+    /// For each summary that contains a counter reset, adds the index of its second stand-in sample
+    /// to `resets`, which stays sorted.
     pub(super) fn add_resets(&self, resets: &mut Vec<usize>) {
         if !self.is_empty() {
             resets.extend(self.0.iter().filter(|one| one.drops != 0.0).map(|one| one.at));
@@ -148,7 +151,8 @@ impl Omissions {
         }
     }
 
-    /// What a counter has lost by its resets between the sample `at` and the one before it.
+    /// What to add to a counter's increase for the resets between the samples `at - 1` and `at`:
+    /// the value before the reset, or the total that a summary has recorded for its resets.
     #[inline]
     pub(super) fn lost_before(&self, at: usize, values: &[f64]) -> f64 {
         let omission = self.0.binary_search_by_key(&at, |omission| omission.at);

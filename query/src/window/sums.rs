@@ -8,8 +8,9 @@
 use crate::number::{add_compensated, float};
 use m3_metric::sums::{LANES, exact_sum, finite_sum};
 
-/// How much smaller than the largest sum a window may be. A pair of floats has some 105 bits, of
-/// which a million additions may spoil 23, and the result needs 55.
+/// A window's sum is taken from the prefix sums only if it is at least this fraction of the largest
+/// prefix sum. A pair of floats has about 105 bits, a million additions may spoil 23, and the
+/// result needs 55. That leaves 27 bits, or a factor of about 10^8.
 const SHARE_MIN: f64 = 1e-8;
 /// Additions after which a pair is renormalized. In between, no addition has to wait for the
 /// rounding error of the previous one.
@@ -18,9 +19,9 @@ const LOOSE: usize = 16;
 /// The prefix sums of a series.
 #[derive(Debug, Default)]
 pub(super) struct Sums {
-    /// The sum of the samples before each sample, and of all.
+    /// Entry `i` is the sum of the first `i` samples, with its rounding error.
     before: Vec<(f64, f64)>,
-    /// Smaller results may be inexact.
+    /// The smallest magnitude of a window's sum that the prefix sums give accurately.
     least: f64,
 }
 
@@ -29,7 +30,7 @@ impl Sums {
         self.before.clear();
     }
 
-    /// Adds up a series. There are no sums if they are not finite.
+    /// Computes the prefix sums of a series. None are kept if the total is not finite.
     pub(super) fn prepare(&mut self, values: &[f64]) {
         let mut sum = 0.0_f64;
         let mut rest = 0.0;
@@ -54,7 +55,8 @@ impl Sums {
         self.least = largest * SHARE_MIN;
     }
 
-    /// The sum of the samples `low..high`, and its rounding error.
+    /// The sum of the samples `low..high`, and its rounding error. `None` if there are no prefix
+    /// sums, or if the result would be inaccurate.
     #[inline]
     pub(super) fn between(&self, low: usize, high: usize) -> Option<(f64, f64)> {
         let from = self.before.get(low)?;
@@ -110,7 +112,8 @@ fn sum_in_lanes(values: &[f64]) -> Option<(f64, f64)> {
     if values.len() < 8 * LANES { None } else { finite_sum(values) }
 }
 
-/// The mean of `count` samples, which have the same sum as `terms`.
+/// The mean of `count` samples whose sum is the sum of `terms`. There are fewer terms than samples
+/// where summaries stand for some of the samples.
 pub(super) fn average_of_terms(terms: &[f64], count: usize) -> f64 {
     match finite_sum(terms) {
         Some((total, rest)) => total / float(count) + rest / float(count),

@@ -1,12 +1,15 @@
-//! Hedged reads: a node that stalls does not hold up a read, whose parts also go to other replicas.
+//! Hedged reads: when a node stalls, its parts of a read are also sent to other replicas.
 //!
-//! The parts of a read are about equally large, so the finished ones show how long a part takes and
-//! which nodes are healthy. A heavy query is slow in all its parts and is not sent twice. Parts
-//! that take far longer than the others are *late*. Their shards are planned again, at the same
-//! level, without the nodes that have finished nothing, and whichever side is complete first
-//! counts. A node may also stall after it has finished a part. So while a read lasts, its nodes are
-//! probed periodically. A primary that responds to probes may still wait for its disk or the
-//! bucket: it is replaced when its part is *very* late.
+//! The parts of a read are about equally large, so the finished parts show how long a part should
+//! take, and which nodes are healthy. A heavy query is slow in all its parts, and so is not sent
+//! twice. A part that takes far longer than the others is *late*. The shards of the late parts are
+//! planned again, at the same consistency level, without the nodes that have finished nothing.
+//! These new parts are the *substitutes*. The late parts or the substitutes are used, whichever set
+//! finishes first.
+//!
+//! A node may also stall after it has finished a part, so the nodes are probed periodically while a
+//! read lasts. A primary that responds to probes may still be waiting for its disk or the bucket.
+//! It is replaced when its part is *very* late.
 //!
 //! Invariant: the result has all late parts or all their substitutes, never some of both. So no
 //! series is counted twice.
@@ -26,9 +29,9 @@ use std::time::Duration;
 
 /// No part is late sooner than this.
 const PATIENCE_MIN: Duration = Duration::from_millis(100);
-/// A part is late when it has taken so many times as long as the last one that finished.
+/// A part is late when it has taken this many times as long as the last part that finished.
 const LATE_FACTOR: u32 = 3;
-/// A part is very late when it has taken so many times as long as makes it late.
+/// A part is very late after this many times the duration that made it late.
 const VERY_LATE_FACTOR: u32 = 10;
 /// The time between two probes of a node, and the time that it has to respond.
 const PROBE_EVERY: Duration = Duration::from_millis(150);
@@ -59,13 +62,14 @@ pub(crate) trait Hedged {
     /// Waits until all cores of a node have responded.
     async fn probe(&self, node: &Arc<str>);
 
-    /// The parts that take the place of the `late` ones; `None` if the read needs a `slow` node.
+    /// Plans the shards of the `late` parts again, without the `slow` nodes. `None` if the read
+    /// cannot do without them.
     fn substitutes(&self, late: &[ReadPart], slow: &Nodes) -> Option<Vec<ReadPart>>;
 
-    /// Notes that a hedge has won against these nodes.
+    /// Records that substitutes finished before these nodes did, so that later reads avoid them.
     fn note_slow(&self, slow: &Nodes);
 
-    /// Whether it is known to be quick, so that a part can be late before another has finished.
+    /// Whether the read is known to be quick, so that a part can be late before any has finished.
     fn is_small(&self) -> bool {
         false
     }
@@ -77,15 +81,16 @@ pub(crate) struct PartResults<T> {
     pub responses: Vec<T>,
 }
 
-/// What one core knows of its hedges.
+/// One core's counters and budget for hedged reads.
 #[derive(Debug, Default)]
 pub(crate) struct Hedges {
     counts: Cell<HedgeCounts>,
-    /// For hedges that lose. While it is spent, only the longest patience ends a wait.
+    /// Limits the hedges that turn out to be needless, because the original parts finish first.
+    /// While it is used up, a read is hedged only after its `patience_max`.
     budget: RetryBudget<10, 20>,
 }
 
-/// The nodes that a hedge does without, and the parts that it reads.
+/// A decision to hedge: the nodes to avoid, and the parts that replace the late parts.
 struct Hedge {
     slow: Nodes,
     substitutes: Vec<ReadPart>,
@@ -96,8 +101,8 @@ impl Hedges {
         self.counts.get()
     }
 
-    /// Reads all parts, or their substitutes. After `patience_max` a part is late
-    /// whatever the others have done.
+    /// Reads all `parts`, and hedges those that are late. After `patience_max`, a part counts as
+    /// late even if no other part has finished.
     pub(crate) async fn gather<H: Hedged>(
         &self,
         read: &H,
@@ -118,8 +123,8 @@ impl Hedges {
         let is_won = match race(late.finish(), second.finish()).await {
             Either::Left(Ok(())) => false,
             Either::Right(Ok(())) => true,
-            // The other parts of a failed flight are canceled. One that is first in the queue of a
-            // link and is no longer polled would block all requests behind it.
+            // Cancel the remaining parts of the set that failed. A request that is first in a
+            // connection's queue, but is no longer polled, would block all requests behind it.
             Either::Left(Err(why)) => {
                 late.0.clear();
                 second.finish().await.map(|()| true).map_err(|_| why)?
@@ -138,7 +143,8 @@ impl Hedges {
         Ok(first.finished())
     }
 
-    /// Waits until parts are late and returns their substitutes; `None` if there will be none.
+    /// Drives the parts in `flight` until some should be hedged, and returns that hedge. `None` if
+    /// all parts have finished, or if no substitutes exist after `patience_max`.
     async fn watch<H: Hedged>(
         &self,
         read: &H,
@@ -189,7 +195,8 @@ impl Hedges {
         Ok(None)
     }
 
-    /// Probes the nodes of some parts until one of them does not respond in time.
+    /// Probes the nodes of `parts` periodically, until some do not respond in time. Returns those
+    /// nodes.
     async fn stalled(&self, read: &impl Hedged, parts: &[ReadPart]) -> Nodes {
         loop {
             time::sleep(PROBE_EVERY).await;
@@ -227,7 +234,7 @@ impl Hedges {
     }
 }
 
-/// Parts that were started together. Dropping one cancels it.
+/// The parts of a read that were started together. Dropping the flight cancels them.
 struct Flight<'a, T>(Vec<PartInFlight<'a, T>>);
 
 struct PartInFlight<'a, T> {
@@ -261,7 +268,7 @@ impl<'a, T> Flight<'a, T> {
         Self(self.0.extract_if(.., |one| one.result.is_none()).collect())
     }
 
-    /// The nodes that have contributed to no result so far.
+    /// The nodes that serve an unfinished part, and no finished part.
     fn silent_nodes(&self) -> Nodes {
         let nodes = |has_finished: bool| {
             let matching = self.0.iter().filter(|one| one.result.is_some() == has_finished);
@@ -270,8 +277,8 @@ impl<'a, T> Flight<'a, T> {
         &nodes(false) - &nodes(true)
     }
 
-    /// The silent nodes. If that singles out nobody, the late primaries: they have most of the
-    /// work.
+    /// The nodes to avoid in a hedge: those that have finished no part. If there are none, or if no
+    /// part has finished at all, the primaries of the unfinished parts, which do most of the work.
     fn suspects(&self) -> Nodes {
         let silent = self.silent_nodes();
         let late = self.open_parts();
@@ -320,12 +327,13 @@ pub(crate) async fn read_all<T, F: Future<Output = Result<T, ReadError>>>(
     Ok(flight.finished())
 }
 
-/// All nodes that have a share in some parts.
+/// The primaries and the second replicas of `parts`.
 pub(crate) fn nodes_of<'a>(parts: impl IntoIterator<Item = &'a ReadPart>) -> Nodes {
     parts.into_iter().flat_map(|part| part.second.iter().chain([&part.primary])).cloned().collect()
 }
 
-/// A part for each node. They name no shards.
+/// One placeholder part without shards for each node, to send a request to each through the same
+/// code as a read.
 pub(crate) fn part_per_node(nodes: Nodes) -> Vec<ReadPart> {
     let shards = Arc::new(ShardSet::new(1));
     let single = |primary| ReadPart { primary, second: Vec::new(), shards: Arc::clone(&shards) };

@@ -1,7 +1,8 @@
 //! Merges the deltas that several sites have of one series.
 //!
-//! Each site has added up the points of a millisecond, and lists the exports that they came with.
-//! So a sum of other exports is added, and a copy counts once.
+//! Each site has added up the points of each millisecond, and lists the OTLP exports that those
+//! points came from. Sums of different exports are added. Sums of the same exports are copies, and
+//! count once.
 
 use super::{
     DetailedSeries, add_details, add_samples, live_samples, next_ms, resolution_at, retain,
@@ -19,14 +20,15 @@ enum Relation {
     /// The first source has nothing that the later one lacks.
     Includes,
     Distinct,
-    /// Each has exports of its own, and some are in both.
+    /// Some exports are in both sums, and each sum also has exports that the other lacks.
     Overlaps,
-    /// Their exports are not known.
+    /// At least one source does not list its exports.
     Unknown,
 }
 
-/// Adds the deltas of a `later` source to `first`. Returns whether some may be lost, because sums
-/// differ of which one may include the other.
+/// Adds the deltas of a `later` source to `first`. Returns whether some may have been lost, because
+/// it is unclear whether two sums of one millisecond contain the same points. Only the larger sum
+/// is kept then.
 pub(super) fn merge(first: &mut DetailedSeries, mut later: DetailedSeries) -> bool {
     let own = live_samples(&first.series);
     let mut is_doubtful = false;
@@ -57,14 +59,16 @@ pub(super) fn merge(first: &mut DetailedSeries, mut later: DetailedSeries) -> bo
     }
     retain(&mut later.series, |ms| copies.binary_search(&ms).is_err());
 
-    // Sites that have no export in common have no copies, so equal sums are those of equal loads.
+    // Two equal sums were taken for copies. But if the sites have no export in common, they
+    // probably have no copies, and just counted the same amount.
     let [own_ns, later_ns] = [&*first, &later].map(|of| of.details.points_ns.as_slice());
     is_doubtful |= has_equal_sums && relate(own_ns, later_ns) == Relation::Distinct;
 
     remove_covered(&mut later, first);
     remove_covered(first, &later);
 
-    // A raw point without an interval may be at the end of the other source's window.
+    // Drop what still collides: a raw point without an interval may have the same time as the end
+    // of the other source's downsampling window.
     let own = live_samples(&first.series);
     retain(&mut later.series, |ms| own.binary_search_by_key(&ms, |(ms, _)| *ms).is_err());
 
@@ -79,8 +83,8 @@ pub(super) fn merge(first: &mut DetailedSeries, mut later: DetailedSeries) -> bo
     is_doubtful
 }
 
-/// Gives the sum of a millisecond the longer interval of the two sources, as a single source does
-/// for its writers. A query needs that to see that the series has several.
+/// Gives the merged sum at `ms` the longer of the two sources' intervals, as storage does when it
+/// adds up several writers. A query needs that to detect that the series has several writers.
 fn keep_longer_interval(first: &mut DetailedSeries, later: &DetailedSeries, ms: i64) {
     let find = |of: &DetailedSeries| of.details.starts.binary_search_by_key(&ms, |one| one.0).ok();
     if let Some((to, from)) = find(first).zip(find(later)) {
@@ -92,12 +96,13 @@ fn keep_longer_interval(first: &mut DetailedSeries, later: &DetailedSeries, ms: 
     }
 }
 
-/// Whether two sums may be of the same numbers in another order.
+/// Whether two sums differ by no more than rounding, as from adding in another order.
 fn is_close(a: f64, b: f64) -> bool {
     a.to_bits() == b.to_bits() || (a - b).abs() <= a.abs() * 1e-9
 }
 
-/// The times of the points that a source has added up at a millisecond.
+/// The nanosecond times of the points that `source` has added up at `ms`. The nanoseconds identify
+/// each point's export.
 fn exports_at(source: &DetailedSeries, ms: i64) -> &[i64] {
     let all = &source.details.points_ns;
     let before = |ms: i64| all.partition_point(|ns| *ns < Span::from_ms(ms).0);
@@ -115,7 +120,8 @@ fn relate(own: &[i64], later: &[i64]) -> Relation {
     }
 }
 
-/// Replaces the sample of `series` at a millisecond by that of `other`, or adds that to it.
+/// Replaces the sample of `series` at `ms` by the sample of `other`. With `adds`, it adds the two
+/// instead.
 fn put(series: &mut Series, other: &Series, ms: i64, adds: bool) {
     fn find<T>(samples: &[(i64, T)], ms: i64) -> Option<usize> {
         samples.binary_search_by_key(&ms, |one| one.0).ok()
@@ -133,7 +139,7 @@ fn put(series: &mut Series, other: &Series, ms: i64, adds: bool) {
     }
 }
 
-/// Removes the samples of `finer` for which a downsampled one of `coarser` stands.
+/// Removes the samples of `finer` that are already counted in a downsampled sample of `coarser`.
 fn remove_covered(finer: &mut DetailedSeries, coarser: &DetailedSeries) {
     let windows = live_samples(&coarser.series);
     let DetailedSeries { series, details } = finer;

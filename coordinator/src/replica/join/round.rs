@@ -1,8 +1,8 @@
-//! One core's part of a move: block files, and rounds that pull what the source has stored since
-//! the round before.
+//! One core's part of a shard move to this node: it fetches the source's block files, and then
+//! pulls in rounds what the source has stored since the previous round.
 //!
-//! Invariant: the end of the source's journal is read before a round pulls, and is remembered only
-//! after what it pulled is synced.
+//! Invariant: the end position of the source's journal is read before a round pulls, and is
+//! remembered only after the pulled samples are synced.
 
 use crate::cluster::peers::{Backlog, PeerCore};
 use crate::message::replica::{JoinStep, ReplicaError};
@@ -13,15 +13,15 @@ use m3_cluster::topology::journal::JournalPosition;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
-/// For cores of sources: the position in the journal before which this core has all samples of the
-/// given shards.
+/// How far a move has got: for each core of a source node, the journal position before which this
+/// core has all its samples of the moving shards.
 #[derive(Default)]
 pub(super) struct Positions {
     attempt: Cell<u64>,
     known: RefCell<Vec<(PeerCore, JournalPosition)>>,
 }
 
-/// Whether `all` is the same core as `some`, with at least its shards.
+/// Whether `all` and `some` name the same peer core, and `all` has every shard that `some` has.
 fn covers(all: &PeerCore, some: &PeerCore) -> bool {
     (&all.node, all.part) == (&some.node, some.part)
         && some.shards.iter().all(|shard| all.shards.contains(shard))
@@ -46,7 +46,8 @@ impl Positions {
 }
 
 impl Replica {
-    /// Does this core's part of a step, with each core of the source that has series of it.
+    /// Does this core's part of one step of a move, with each core of the source that has series
+    /// belonging to this core.
     pub(in crate::replica) async fn join_step(&self, step: JoinStep) -> Result<(), ReplicaError> {
         let JoinStep { source, incarnation, shards, epoch, attempt, is_files } = step;
         let node = self.cluster.member(&source);
@@ -84,7 +85,7 @@ impl Replica {
         self.add_entries(&mut backlog, entries);
         self.pull_backlog(source, &backlog, Blocks::All).await?;
 
-        // After the pull, whose reads may have found the corruption.
+        // Ask for corrupt blocks after the pull, since its reads may be what finds them.
         if !self
             .call(source, ListBlocks { with_hidden: true, divides_periods: true })
             .await?

@@ -24,9 +24,10 @@ pub enum BatchForm {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NeedsLabels {
     UnknownSeries,
-    /// The error names the series.
+    /// Some samples are invalid or overwrite each other, and the error must name their series.
     InvalidSamples,
-    /// An audit or an examination reads them.
+    /// A check needs the labels: an audit of the configuration, or the count of imported samples
+    /// that rules hide.
     Inspected,
 }
 
@@ -56,16 +57,18 @@ pub trait Protocol {
         RejectedSamples::default()
     }
 
-    /// Learns whether fingerprints were enough, before the samples are stored.
+    /// Called before a batch with fingerprints is stored, with the reason why it needs its labels,
+    /// or `None` if the fingerprints were enough.
     fn note_routing(&self, _needs_labels: Option<NeedsLabels>) {}
 
-    /// Sees a batch with labels as it is stored.
+    /// Called with each batch that has labels, just before it is stored.
     async fn observe(&self, _batch: &WriteBatch) {}
 
     /// Takes a batch back as soon as it is not needed, to reuse its memory.
     fn recycle(&self, batch: WriteBatch);
 
-    /// Converts the counts of storage, if the sender counts something else than samples.
+    /// Converts the counts of a write from samples to what the protocol counts, such as OTLP data
+    /// points.
     fn convert_counts(&self, _counts: &mut WriteOutcome) {}
 }
 
@@ -149,7 +152,7 @@ impl Ingest<'_> {
             return Ok(Err(NeedsLabels::Inspected));
         }
 
-        // First, since all later steps go by the labels that are stored.
+        // Relabel first, since all later steps depend on the labels as they will be stored.
         let mut removed = Removed::default();
         if let Some(rewrite) = self.writer.rewriter.begin(self.request.source) {
             let rewritten =
@@ -189,7 +192,8 @@ impl Ingest<'_> {
         Ok(Ok(removed))
     }
 
-    /// Imports and the results of rules are old without being a sender's backlog.
+    /// Records that a sender is sending old samples, as when it works off a backlog. Imports and
+    /// the results of rules are not recorded, since they are old for other reasons.
     fn note_if_late(&self, batch: &WriteBatch) {
         let traffic = self.request.traffic;
         if !self.request.source.skips_rules
@@ -200,7 +204,8 @@ impl Ingest<'_> {
         }
     }
 
-    /// Whether [`Examination::OfHistory`] applies to a batch.
+    /// Whether the request wants an [`Examination::OfHistory`], and the batch has a sample old
+    /// enough that a retention rule or a tenant's retention may hide it.
     fn is_history(&self, batch: &WriteBatch) -> bool {
         if self.request.examination != Examination::OfHistory {
             return false;
@@ -213,7 +218,8 @@ impl Ingest<'_> {
         })
     }
 
-    /// Influx, text and OTLP report samples that overwrite each other, which takes their labels.
+    /// Routes a batch by its fingerprints. For Influx, text and OTLP it fails if samples overwrite
+    /// each other, since the response must name their series.
     fn route_known(&self, batch: &mut WriteBatch) -> Result<Routed, NeedsLabels> {
         let has_deltas = batch.has_deltas;
         let routed = self.writer.route_known(self.to, batch).ok_or(NeedsLabels::UnknownSeries)?;

@@ -15,7 +15,8 @@ pub(super) enum AggregatorEndpoint {
     Resign,
 }
 
-/// As in M3, a request with the wrong method gets a 400; M3 omits the reason.
+/// The call for a request to the aggregator's listener. As in M3, the wrong method gets a 400.
+/// Unlike in M3, the response gives the reason.
 pub(super) fn call(endpoint: AggregatorEndpoint, method: Method) -> Call {
     let reply =
         |status, body: String| Reply::Admin { status, content_type: JSON, body: body.into_bytes() };

@@ -1,8 +1,11 @@
-//! Other paths of the API's endpoints: those below the route prefix, and two pages of Prometheus.
+//! Maps alternative paths to the API's endpoints: paths below the route prefix, and two pages of
+//! Prometheus' UI.
 //!
-//! A path is rewritten once, before admission, so everything else sees only those of the tables.
+//! A path is rewritten once, before authorization, so all later code sees only the paths of the
+//! route tables.
 //!
-//! Always holds: the prefix hides no endpoint. A path that is one as it stands keeps its meaning.
+//! Invariant: the prefix hides no endpoint. A path that already names an endpoint is not stripped
+//! of the prefix.
 
 use super::{Api, Listener, lookup};
 use crate::api::{Call, ErrorKind, Reply};
@@ -10,9 +13,10 @@ use crate::client::escape;
 use crate::message::{Method, Request};
 
 impl Api {
-    /// Gives `request` the path under which the tables have its endpoint.
+    /// Rewrites the path of `request` to the form in which the route tables list its endpoint.
     pub fn rewrite(&self, listener: Listener, request: &mut Request) {
-        // The job that has scraped a Prometheus has the prefix in its path.
+        // The metrics listener takes the prefix too: a scrape job that was set up for Prometheus
+        // has it in its path.
         if !matches!(listener, Listener::Api | Listener::Metrics) {
             return;
         }
@@ -24,7 +28,8 @@ impl Api {
             request.path.drain(..prefix.len());
         }
 
-        // InfluxDB and the aggregator have endpoints with these paths, which `/routes` describes.
+        // These paths are pages in Prometheus, but also endpoints of InfluxDB and of the
+        // aggregator, which `/routes` lists. So they cannot be in the table as pages.
         let is_page = match request.path.as_str() {
             "/query" => wants_page(request),
             "/status" => is_read(request),
@@ -35,7 +40,8 @@ impl Api {
         }
     }
 
-    /// Sends a browser from the bare prefix to the directory, where the page's relative links work.
+    /// Redirects a browser from the bare route prefix to the prefix with a slash, where the page's
+    /// relative links work.
     pub(super) fn redirect(
         &self,
         listener: Listener,

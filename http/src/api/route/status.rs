@@ -128,7 +128,8 @@ impl Api {
             }
         };
 
-        // Targets belong to the operator, so whoever sees only some series has none.
+        // Scrape targets belong to the operator, so a caller who may see only some series gets an
+        // empty list.
         let is_restricted = self.caller(request).restriction.is_some()
             || request.user.as_ref().is_some_and(|user| user.is_tenant_restricted())
             || request.headers.filled("m3-restrict-by-tags-json").is_some()

@@ -61,7 +61,8 @@ pub(super) enum Kind {
     Fragments,
     Exemplars,
     Health,
-    /// A probe of M3DB, which fails unless the node is bootstrapped if that `is_required`.
+    /// A health probe in M3DB's format. With `is_required`, it fails unless the node is
+    /// bootstrapped.
     Bootstrapped {
         is_required: bool,
     },
@@ -137,7 +138,8 @@ pub(super) enum RulerEndpoint {
 }
 
 impl Kind {
-    /// The permission for a request with `method`, if the route's row has `listed`.
+    /// The permission that a request with `method` needs. It is `listed`, from the route's row in
+    /// the table, except that reading rule groups needs only the permission to read.
     pub(super) fn permission(
         self,
         listed: Option<Permission>,

@@ -31,7 +31,7 @@ pub fn write_format(request: &Request) -> Option<ReplyFormat> {
 /// The format of `request` if it is an import.
 #[must_use]
 pub fn import_kind(listener: Listener, request: &Request) -> Option<ImportKind> {
-    // Every request comes here, and few are worth a second lookup.
+    // Every request gets here, so avoid a second route lookup unless the path may be an import.
     if !request.path.contains("/import") || request.method == Method::Options {
         return None;
     }
@@ -155,7 +155,8 @@ impl Api {
         now: Timestamp,
         shape: &mut ReplyFormat,
     ) -> Result<Call, ApiError> {
-        // Such a body would pass for an empty request.
+        // Reject remote write explicitly. Its body could otherwise be accepted as an empty OTLP
+        // request.
         if request.headers.get("x-prometheus-remote-write-version").is_some() {
             return Err(ApiError::bad_data(
                 "this is the endpoint of OTLP: send remote write to /api/v1/write",
@@ -183,8 +184,9 @@ impl Api {
         let mut call = write_call(format, encoding_of(&request.headers)?, request, now)?;
         call.options.is_native_otlp = is_native;
 
-        // Micrometer's replicas have equal resources and times, and at times equal counts too. Its
-        // older versions leave the header to the JDK, which no SDK that retries does.
+        // Replicas that use Micrometer send equal resources and times, and sometimes equal counts,
+        // which would look like retries. Micrometer never retries. Its older versions send the
+        // JDK's default user agent, which no retrying SDK does.
         let agent = request.headers.get("user-agent").unwrap_or_default();
         call.options.is_never_retried =
             agent.starts_with("Micrometer") || agent.starts_with("Java/");

@@ -64,7 +64,8 @@ fn status_line(line: &[u8]) -> Option<(bool, u16)> {
     Some((version <= b"1.0 ", str::from_utf8(code).ok()?.parse().ok()?))
 }
 
-/// A name keeps its spaces, so `Content-Length : 1` says nothing about the length.
+/// Splits a header line into name and value. A name keeps its trailing spaces, so
+/// `Content-Length : 1` is not recognized as a length.
 fn header_line(line: &[u8]) -> Option<(&str, &[u8])> {
     let colon = line.iter().position(|byte| *byte == b':')?;
     let name = str::from_utf8(&line[..colon]).ok()?;

@@ -75,8 +75,8 @@ impl Planner {
         Ok(leaf.map(|leaf| self.plan.add_leaf(leaf, None, grid)))
     }
 
-    /// A node over all `args`. The operation is boxed because this function recurses, so each level
-    /// of a deep query must use little stack.
+    /// Plans each of `args`, and adds a node that applies `op` to them. The operation is boxed
+    /// because this function recurses, so each level of a deep query must use little stack.
     #[allow(clippy::boxed_local, reason = "see above")]
     fn over(&mut self, op: Box<Op>, args: &[&Expr], grid: Grid) -> Result<usize, QueryError> {
         let mut inputs = Vec::with_capacity(args.len());
@@ -122,7 +122,8 @@ impl Planner {
         Ok(self.plan.add(Op::Window(call), inputs, grid))
     }
 
-    /// The windows of an argument, to be cut at the root.
+    /// Plans a range vector argument (a matrix selector or a subquery) whose windows are evaluated
+    /// on the core that runs the query.
     fn source(&mut self, arg: &Expr, grid: Grid) -> Result<Windows, QueryError> {
         if let ExprKind::Matrix { selector, range } = &arg.kind {
             let range_ms = self.positive(range)?;

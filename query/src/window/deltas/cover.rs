@@ -1,9 +1,9 @@
-//! Which points of a series of deltas count at a step, and for how much time.
+//! Decides which points of a series of deltas count at a step, and how much time they cover.
 //!
-//! A writer exports at regular times, and omits the intervals without events. A cumulative counter
-//! would have a sample at each of those times, and its rate would be the growth between the first
-//! and the last one in the window. So a window of 75 s over exports every 60 s counts one interval,
-//! whether it has one point or two.
+//! A *writer* (a process that sends the series) exports at regular times, and omits the intervals
+//! without events. A cumulative counter would have a sample at each export, and its rate would be
+//! the growth between the window's first and last sample. So with exports every 60 s, a window of
+//! 75 s counts one interval of 60 s, whether it contains one point or two.
 
 use crate::number::seconds;
 use crate::resolution::{Resolutions, VALID_FOR, resolution_ms};
@@ -12,39 +12,44 @@ use m3_metric::deltas::{INSTANT_MS, interval_ms};
 use std::collections::VecDeque;
 use std::ops::Range;
 
-/// An export may be early or late by 1/N of its interval.
+/// An export may be early or late by its interval divided by this number: by 3 s in 60 s.
 const JITTER_PART: i64 = 20;
-/// So many of a writer's last points show how regular its exports are.
+/// How many of a writer's last points are examined to see how regular its exports are.
 const RECENT_POINTS: usize = 8;
-/// A point may be on its way for its interval, and at most so long. It must be less than the time
-/// after which results are cached.
+/// A point that is due is awaited for the length of its interval, but at most this long. This must
+/// be less than the age at which query results are cached.
 const ARRIVES_WITHIN_MS: i64 = 60_000;
-/// Points without an interval that are regularly spaced have that one, if it is no longer than
-/// this. Longer gaps may well be omitted intervals.
+/// If points without a stored interval are evenly spaced, and at most this far apart, their spacing
+/// is taken as their interval. A longer gap may well consist of omitted intervals.
 const INFERRED_MAX_MS: i64 = 120_000;
-/// No writer is taken to export less often, so that a step needs no point from before
-/// [`IDLE_MAX`](m3_metric::deltas::IDLE_MAX).
+/// The longest time assumed between two exports of a writer. The bound ensures that a step needs no
+/// point older than [`IDLE_MAX`](m3_metric::deltas::IDLE_MAX).
 const PERIOD_MAX_MS: i64 = 3_600_000;
-/// A writer that has overlapped another is taken to be there for so many of its intervals, and for
-/// at most [`PERIOD_MAX_MS`].
+/// After the intervals of two points have overlapped, the series is assumed to have several writers
+/// for this many intervals, but at most for [`PERIOD_MAX_MS`].
 const WRITER_STAYS_FOR: i64 = 4;
-/// The weight of several writers' points rises and falls over 1/N of their interval.
+/// With several writers, points fade in and out at a window's edges. The fade lasts for the export
+/// interval divided by this number.
 const RAMP_PART: i64 = 4;
-/// In a window of so many intervals, one point more or less matters little.
+/// In a window of at least this many intervals, one point more or less is not worth an annotation.
 const MANY_INTERVALS: i64 = 10;
-/// The interval of most senders, or a multiple of it.
+/// The export interval that is assumed where the points do not show one. Most senders use this
+/// interval, or one that divides it.
 const USUAL_INTERVAL_MS: i64 = 60_000;
 
 #[derive(Clone, Copy, Debug)]
 struct Point {
     time_ms: i64,
-    /// Zero if it is unknown, and [`INSTANT_MS`] if there is none.
+    /// The length of the time whose events the point counts. Zero if it is unknown, and
+    /// [`INSTANT_MS`] if the sender gave no start, or a start equal to the point's time.
     interval_ms: i64,
-    /// The time between its writer's exports, which is its interval unless that is irregular.
+    /// The time between two exports of the point's writer. It equals `interval_ms` unless that is
+    /// irregular.
     period_ms: i64,
-    /// The longest interval of the writers up to here, if there are several; otherwise zero.
+    /// If several writers share the series at this point, the longest of their intervals; otherwise
+    /// zero.
     writers_ms: i64,
-    /// Whether it is the sum of a window, whose length is the interval.
+    /// Whether the point is the sum of a downsampling window. `interval_ms` is then the resolution.
     is_downsampled: bool,
 }
 
@@ -57,13 +62,14 @@ impl Point {
         self.interval_ms / JITTER_PART
     }
 
-    /// Whether its interval begins at the time of `earlier`.
+    /// Whether this point's interval begins at the time of `earlier`, give or take jitter.
     const fn follows(&self, earlier: &Self) -> bool {
         let gap_ms = self.time_ms.saturating_sub(earlier.time_ms);
         self.has_interval() && gap_ms.abs_diff(self.interval_ms) <= self.jitter_ms().unsigned_abs()
     }
 
-    /// Whether its interval includes the time of `earlier`, which is another writer's then.
+    /// Whether `earlier` lies inside this point's interval, which shows that another writer sent
+    /// it.
     const fn overlaps(&self, earlier: &Self) -> bool {
         let gap_ms = self.time_ms.saturating_sub(earlier.time_ms);
         self.has_interval() && gap_ms < self.interval_ms - self.jitter_ms()
@@ -73,10 +79,11 @@ impl Point {
         self.interval_ms.abs_diff(other.interval_ms) <= self.jitter_ms().unsigned_abs()
     }
 
-    /// Whether its interval reaches back over exports without events, to one of the `earlier`
-    /// points. The Collector's spanmetrics connector stamps them so.
+    /// Whether this point's interval spans several exports without events, back to one of the
+    /// `earlier` points. The Collector's spanmetrics connector sends such intervals: after four
+    /// exports without events, the next point of a 60 s schedule has an interval of 300 s.
     fn is_stretched(&self, earlier: &[Self]) -> bool {
-        // An export that is only late has less.
+        // An interval below twice the usual one may just belong to a late export.
         if !self.has_interval() || self.interval_ms + self.jitter_ms() < 2 * USUAL_INTERVAL_MS {
             return false;
         }
@@ -88,8 +95,9 @@ impl Point {
             || followed.peek().is_some() && !followed.any(|point| self.has_interval_of(point))
     }
 
-    /// Whether its interval may be only a part of its writer's period: it ends with a flush, or
-    /// begins with its first event, as in the SDK of Node.js.
+    /// Whether this point's interval may be shorter than the time between its writer's exports.
+    /// That happens if the writer flushes early, or if it starts an interval at the first event, as
+    /// the Node.js SDK does. `before` is the previous point.
     fn is_irregular(&self, before: &Self) -> bool {
         let gap_ms = self.time_ms.saturating_sub(before.time_ms);
         if !self.has_interval() || self.interval_ms >= USUAL_INTERVAL_MS || gap_ms > PERIOD_MAX_MS {
@@ -103,7 +111,8 @@ impl Point {
     }
 }
 
-/// The times of a series' floats, or of its histograms.
+/// The times and intervals of the points of one series of deltas: either of its floats or of its
+/// histograms.
 pub(super) struct Timeline(Vec<Point>);
 
 /// The points that count at a step, by their positions in a [`Timeline`].
@@ -111,19 +120,20 @@ pub(super) struct Timeline(Vec<Point>);
 pub(super) struct Cover {
     /// The points that count in full.
     pub(super) whole: Range<usize>,
-    /// The time in which the events were counted.
+    /// The length of the time whose events these points count. A rate is their sum divided by it.
     pub(super) length_ms: i64,
-    /// The interval of the only writer; otherwise zero.
+    /// The export interval if the series has a single writer with known intervals; otherwise zero.
     pub(super) interval_ms: i64,
-    /// The ends of the points before and after [`Self::whole`] that count in part.
+    /// All points that count: [`Self::whole`], and the points on either side that count in part.
     edges: Range<usize>,
-    /// The weights are zero at both ends of this time, and one from `ramp_ms` within it on.
+    /// The time in which points count. The weight of a point that counts in part is 0 at the nearer
+    /// end of this range, and rises linearly to 1 at a distance of `ramp_ms`.
     times_ms: Range<i64>,
     ramp_ms: i64,
 }
 
 impl Cover {
-    /// Points that all count in full, for the time that ends at `end_ms`.
+    /// A cover in which all points count in full, and that lasts for `length_ms` until `end_ms`.
     fn of(whole: Range<usize>, end_ms: i64, length_ms: i64) -> Self {
         let edges = whole.clone();
         let times_ms = end_ms.saturating_sub(length_ms)..end_ms;
@@ -139,7 +149,7 @@ impl Cover {
         (self.edges.start..self.whole.start).chain(self.whole.end..self.edges.end)
     }
 
-    /// The points that count for the most part.
+    /// The points whose weight is at least one half.
     pub(super) fn counted(&self, timeline: &Timeline) -> impl Iterator<Item = usize> {
         self.all().filter(|at| self.weight(timeline, *at) >= 0.5)
     }
@@ -154,8 +164,9 @@ impl Cover {
         seconds(inside_ms) / seconds(self.ramp_ms)
     }
 
-    /// What an event adds to the slope of a least squares fit through the running totals, which
-    /// has one total for each interval and one before those. Only with [`Self::interval_ms`].
+    /// For `deriv`: what one event of the point `at` adds to the slope of a least squares line
+    /// through the counter's running totals. There is one total at the start of the cover, and one
+    /// at the end of each interval. Requires a nonzero [`Self::interval_ms`].
     pub(super) fn slope_weight(&self, timeline: &Timeline, at: usize) -> f64 {
         let length = seconds(self.length_ms);
         let count = (length / seconds(self.interval_ms)).round().max(1.0);
@@ -166,7 +177,8 @@ impl Cover {
 }
 
 impl Timeline {
-    /// `starts` are the stored starts of those points that have one.
+    /// Builds the timeline of the points at `times_ms`. `starts` pairs a point's time with its
+    /// stored start, which encodes its interval; points without a start are not listed.
     pub(super) fn new(
         times_ms: impl Iterator<Item = i64> + Clone,
         starts: &[(i64, i64)],
@@ -182,7 +194,9 @@ impl Timeline {
             let mut point =
                 Point { time_ms, interval_ms, period_ms: 0, writers_ms: 0, is_downsampled };
 
-            // A sender that exports less often than the resolution has one point in some windows.
+            // Infer the interval from evenly spaced points. That also applies to downsampled
+            // points: a sender that exports less often than the resolution leaves some windows
+            // empty.
             if !point.has_interval()
                 && let Some([first, second]) = points.last_chunk()
             {
@@ -200,7 +214,7 @@ impl Timeline {
         Self(points)
     }
 
-    /// The number of points up to a time.
+    /// The number of points at or before `time_ms`.
     fn until(&self, time_ms: i64) -> usize {
         self.0.partition_point(|point| point.time_ms <= time_ms)
     }
@@ -214,10 +228,12 @@ impl Timeline {
         self.0[..self.until(end_ms)].last().is_some_and(|point| point.is_downsampled)
     }
 
-    /// The points of a window, which is open on the left in both dialects.
+    /// The points in the window `(end_ms - range_ms, end_ms]`, in both PromQL dialects.
     ///
-    /// A downsampled point is the sum of the time before it. So a window ends with the last whole
-    /// one and gets a part of its first, and a range of any length has the right rate.
+    /// A downsampled point is the sum of the resolution before its time. So for such points the
+    /// window is moved back to end at a multiple of the resolution, and its first point counts only
+    /// with the part that is inside. For example, 90 s at a resolution of 60 s count one point in
+    /// full and half of the point before. That gives the right rate for a range of any length.
     pub(super) fn window(&self, end_ms: i64, range_ms: i64) -> Cover {
         let high = self.until(end_ms);
         let last = self.0[..high].last().filter(|last| last.is_downsampled);
@@ -235,7 +251,9 @@ impl Timeline {
         cover
     }
 
-    /// The last point of a `window`, for the time since the one before; `None` if that is unknown.
+    /// For `irate` and `idelta`: a cover of only the last point in `window`, which lasts from the
+    /// point before it, or for its resolution. `None` if that length is unknown, because the window
+    /// has just one raw point.
     pub(super) fn last_of(&self, window: &Cover) -> Option<Cover> {
         let high = window.all().end;
         let (last, length_ms) = match &self.0[window.all()] {
@@ -253,7 +271,9 @@ impl Timeline {
         Some(Cover::of(high - 1..high, last.time_ms, length_ms))
     }
 
-    /// Whether the sum of a `window` may be far from what a cumulative counter extrapolates.
+    /// Whether `range_ms` is so far from a multiple of the export interval that the sum of `window`
+    /// may differ much from what a cumulative counter extrapolates. For example, 90 s contain
+    /// either one or two points of 60 s, but never one and a half.
     pub(super) fn is_cut_by(&self, window: &Cover, range_ms: i64) -> bool {
         let Some([before, last]) = self.0[..window.all().end].last_chunk() else { return false };
         let silence_ms = window.times_ms.end.saturating_sub(last.time_ms);
@@ -297,15 +317,15 @@ impl Timeline {
         end_ms - due_ms < lateness_max_ms(points) || is_recent(due_ms, last, now_ms)
     }
 
-    /// Whether one of several writers exports less often than the range. The events of the others
-    /// are then spread over more time than counters of their own would show.
+    /// Whether the series has several writers, one of which exports less often than every
+    /// `range_ms`. The events of the faster writers are then averaged over that longer interval.
     pub(super) fn has_slower_writer(&self, end_ms: i64, range_ms: i64) -> bool {
         let last = self.0[..self.until(end_ms)].last();
         last.is_some_and(|last| last.writers_ms > range_ms)
     }
 
-    /// The whole intervals in a window, and at least one. `None` if the points have no intervals,
-    /// or if some are downsampled.
+    /// A cover of as many whole export intervals as fit into the window, but at least one. `None`
+    /// if the last point has no known interval, or if the window begins with downsampled points.
     pub(super) fn intervals(&self, end_ms: i64, range_ms: i64, now_ms: i64) -> Option<Cover> {
         let start_ms = end_ms.saturating_sub(range_ms);
         let high = self.until(end_ms);
@@ -320,8 +340,10 @@ impl Timeline {
         })
     }
 
-    /// Any time that is a multiple of the interval has equally many points of each writer. Its
-    /// edges are soft, so that jitter does not move a whole point in or out.
+    /// The cover for a series with several writers. Its length is a multiple of their longest
+    /// interval, `interval_ms`, so that it has the same number of each writer's points wherever it
+    /// lies. Points fade in and out at its edges, so that jitter cannot move a whole point in or
+    /// out.
     fn of_several_writers(&self, end_ms: i64, range_ms: i64, interval_ms: i64) -> Cover {
         let length_ms = (range_ms / interval_ms).max(1) * interval_ms;
         let ramp_ms = (interval_ms / RAMP_PART).max(1);
@@ -333,7 +355,8 @@ impl Timeline {
         Cover { whole, length_ms, interval_ms: 0, edges, times_ms, ramp_ms }
     }
 
-    /// The time from the writer's first export in the `window` to its last.
+    /// The cover for a series with one writer: the time from its first export in `window` to its
+    /// last, including exports that were omitted for lack of events.
     fn of_one_writer(&self, window: Range<i64>, now_ms: i64) -> Cover {
         let mut high = self.until(window.end);
         let last = self.0[high - 1];
@@ -343,7 +366,8 @@ impl Timeline {
         let silence_ms = window.end.saturating_sub(last.time_ms);
         let mut to_ms = window.end - silence_ms % interval_ms;
 
-        // Replicas that stamp whole intervals share a point, to which each adds when it sends.
+        // Senders that align their timestamps to the interval all add to the same point. While that
+        // point is recent, some of them may not have sent yet, so it is left out.
         let is_incomplete = to_ms == last.time_ms
             && last.time_ms % last.interval_ms.max(1000) == 0
             && is_recent(last.time_ms, &last, now_ms);
@@ -362,7 +386,8 @@ impl Timeline {
 
         let period_min_ms = interval_ms - interval_ms / JITTER_PART;
         if to_ms.saturating_sub(from_ms) < period_min_ms {
-            // The interval of a flush may be a few milliseconds, which is no time for an average.
+            // An early flush can have an interval of a few milliseconds, too short for a rate. Add
+            // earlier intervals.
             let length_min_ms = period_min_ms.min(window.end.saturating_sub(window.start));
             (low, from_ms) = self.reach_back(high, to_ms, length_min_ms, interval_ms);
         }
@@ -371,8 +396,9 @@ impl Timeline {
         Cover { interval_ms, ..Cover::of(low..high, to_ms, length_ms) }
     }
 
-    /// The first point and the start of the fewest intervals before `to_ms` that together are
-    /// `length_min_ms` long. They have only points before `high`.
+    /// Goes back from `to_ms` over the adjacent intervals of the points before index `high`, until
+    /// they add up to `length_min_ms`. Returns the index of the earliest point taken, and the start
+    /// of its interval. If there is a gap first, the start is `period_ms` before `to_ms`.
     fn reach_back(
         &self,
         high: usize,
@@ -397,14 +423,14 @@ impl Timeline {
     }
 }
 
-/// The last of some `points` that show how their writer exports, newest first.
+/// The last [`RECENT_POINTS`] of `points`, newest first, within [`PERIOD_MAX_MS`] of the newest.
 fn recent(points: &[Point]) -> impl Iterator<Item = &Point> {
     let since_ms = points.last().map_or(0, |last| last.time_ms.saturating_sub(PERIOD_MAX_MS));
     points.iter().rev().take_while(move |point| point.time_ms >= since_ms).take(RECENT_POINTS)
 }
 
-/// How long after it is due the export that follows `points` may be made. A writer that stamps
-/// whole seconds at equal intervals is never late.
+/// How late the export after the last of `points` may be, judging by the recent jitter. Zero for a
+/// writer whose timestamps are whole seconds at equal intervals.
 fn lateness_max_ms(points: &[Point]) -> i64 {
     let Some(last) = points.last() else { return 0 };
     let has_jitter = recent(points).any(|point| point.time_ms % 1000 != 0);
@@ -416,18 +442,21 @@ fn lateness_max_ms(points: &[Point]) -> i64 {
     jitter_ms.max((2 * deviation_ms).min(limit_ms))
 }
 
-/// The longest of the recent intervals that lead to the last of `points` without a gap, since a
-/// flush only shortens them. `None` if there is a gap before that one.
+/// The longest of the recent intervals that lead up to the last of `points` without a gap. It is
+/// the best estimate of the writer's period, since an early flush only shortens an interval. `None`
+/// if there is a gap just before the last point.
 fn longest_interval_ms(points: &[Point]) -> Option<i64> {
     let pairs = recent(points).zip(recent(points).skip(1));
     let adjacent = pairs.take_while(|(later, earlier)| later.follows(earlier));
     adjacent.map(|(later, earlier)| later.interval_ms.max(earlier.interval_ms)).max()
 }
 
-/// Sets the period of each point. An irregular interval says nothing about it, so the intervals
-/// before it decide. Without those it is the usual one, and the events are taken to be in its last.
+/// Sets each point's `period_ms`, the time between its writer's exports. That is normally the
+/// point's interval. For an irregular interval, the adjacent earlier intervals give the period, or
+/// else it is [`USUAL_INTERVAL_MS`]. An interval that spans omitted exports is shortened to
+/// [`USUAL_INTERVAL_MS`], on the assumption that its events happened at its end.
 fn find_periods(points: &mut [Point]) {
-    // Backwards, so that each point is compared with intervals as they were sent.
+    // Go backwards, so that each point is compared with earlier intervals that are still unchanged.
     for at in (0..points.len()).rev() {
         let mut point = points[at];
         let earlier = &points[..at];
@@ -446,9 +475,9 @@ fn find_periods(points: &mut [Point]) {
     }
 }
 
-/// Marks the points at which several writers share the series.
+/// Sets `writers_ms` of the points at which overlapping intervals show several writers.
 fn find_writers(points: &mut [Point]) {
-    // The intervals of the writers, longest first, each with the time until which it is there.
+    // Each writer's interval and the time until which it is assumed to be active, longest first.
     let mut writers: VecDeque<(i64, i64)> = VecDeque::new();
 
     for at in 1..points.len() {
