@@ -1,14 +1,16 @@
-// The layout around the views: menu, theme switch, links to the manual, and the view that the URL selects.
+// The layout around the views: menu, shortcuts, theme switch, links to the manual, and the view that the URL selects.
 import { useEffect, useRef } from 'preact/hooks'
 import { DocsLink } from './docs/link'
 import { ScopeBar } from './scope/bar'
 import { useRole } from './scope/role'
 import { hasScope, readScope } from './scope/scope'
 import { escapeBidi } from './ui/bidi'
+import { CopyToast } from './ui/copy'
 import { ScopeKey } from './ui/fetch'
 import { Guard } from './ui/guard'
 import { Notice } from './ui/notice'
 import { Link, paramsOf, useRoute } from './ui/router'
+import { Shortcuts } from './ui/shortcuts'
 import { ThemeSwitch } from './ui/theme'
 import { views } from './views'
 
@@ -49,7 +51,10 @@ export function App() {
             </Link>
           ))}
         </nav>
-        <ThemeSwitch />
+        <div class="top-buttons">
+          <Shortcuts />
+          <ThemeSwitch />
+        </div>
       </header>
       <main>
         {hasScope(view.name) && <ScopeBar params={route.params} />}
@@ -59,6 +64,7 @@ export function App() {
           </Guard>
         </ScopeKey.Provider>
       </main>
+      <CopyToast />
       {view.help && (
         <footer class="row muted">
           Docs:

@@ -59,12 +59,19 @@ export async function isReadable(page: Page): Promise<void> {
   assert.deepEqual(narrow.slice(0, 3), [], 'elements are narrower than 150 px')
 }
 
-/** Asserts that every column of every table and trace is in sight without scrolling. */
+/** Asserts that every column of every table, trace, histogram and text chart is in sight without scrolling. */
 export async function showsAllColumns(page: Page): Promise<void> {
-  const cut = await page.locator('.scroll, .trace').evaluateAll((all) =>
+  const cut = await page.locator('.scroll, .trace, .buckets, .text-chart').evaluateAll((all) =>
     all.filter((one) => one.scrollWidth > one.clientWidth + 1).map((one) => one.textContent.slice(0, 80)),
   )
   assert.deepEqual(cut, [], `tables are cut off at ${searchOf(page)}`)
+}
+
+/** Clicks a label, and asserts what that copies. */
+export async function copies(label: Locator, text: string): Promise<void> {
+  await label.click()
+  await hasText(label.page().locator('.toast'), `Copied ${text}`)
+  assert.equal(await label.page().evaluate(() => navigator.clipboard.readText()), text)
 }
 
 /** Waits until the top of an element is in the window. */

@@ -1,4 +1,4 @@
-// The menu, the tabs of the Node view, and the namespace that carries over between views.
+// The menu, the shortcuts, the tabs of the Node view, and the namespace that carries over between views.
 import assert from 'node:assert/strict'
 import { fits, fitsPhoneAndDesk, hasText, searchOf } from './asserts'
 import type { Check } from './main'
@@ -37,6 +37,63 @@ export const navigation: Check[] = [
       })
       await links.first().click()
       await page.getByRole('textbox', { name: 'Expression 1' }).waitFor()
+    },
+  },
+  {
+    name: 'navigation: the list of shortcuts opens by button and by key, and closes',
+    run: async (user, world) => {
+      const { page, open } = user
+      const list = page.getByRole('dialog', { name: 'Keyboard shortcuts' })
+      const button = page.getByRole('button', { name: 'Keyboard shortcuts' })
+      const isClosed = () => page.locator('dialog').waitFor({ state: 'detached' })
+      await open('?g0.expr=up&g0.tab=graph')
+      await button.click()
+      await hasText(list, 'Shift + EnterInsert a new line')
+      await fitsPhoneAndDesk(user, world, 'shortcuts')
+      await page.keyboard.press('Escape')
+      await isClosed()
+      assert(await button.evaluate((element) => element === document.activeElement), 'the focus did not return')
+
+      await page.keyboard.press('?')
+      await list.getByRole('button', { name: 'Close' }).click()
+      await isClosed()
+      await page.keyboard.press('?')
+      await list.getByRole('heading').first().click()
+      assert(await list.isVisible())
+      await page.mouse.click(5, 5)
+      await isClosed()
+    },
+  },
+  {
+    name: 'navigation: the shortcuts lead to a field, and edit an expression',
+    run: async ({ page, open }) => {
+      const { keyboard } = page
+      await open('?view=docs')
+      await page.getByRole('searchbox').waitFor()
+      await keyboard.type('/a/?')
+      await page.waitForURL((url) => url.searchParams.get('search') === 'a/?')
+
+      const editor = page.getByRole('textbox', { name: 'Expression 1' })
+      await open('?g0.expr=up')
+      await hasText(editor, 'up')
+      await keyboard.press('/')
+      await keyboard.press('Control+/')
+      await hasText(editor, /^# up$/)
+      await keyboard.press('Control+z')
+      await hasText(editor, /^up$/)
+      await keyboard.press('End')
+      await keyboard.press('Shift+Enter')
+      await keyboard.type('/up #?')
+      await keyboard.press('Control+Enter')
+      await page.waitForURL((url) => url.searchParams.get('g0.expr')?.replace(/\n */, '\n') === 'up\n/up #?')
+      assert.equal(await page.getByRole('dialog').count(), 0)
+
+      await open('?g0.expr=node_lo')
+      await hasText(editor, 'node_lo')
+      await keyboard.press('/')
+      await keyboard.press('End')
+      await keyboard.press('Control+Space')
+      await hasText(page.getByRole('listbox').getByRole('option'), 'node_load1')
     },
   },
   {

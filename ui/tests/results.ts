@@ -1,12 +1,13 @@
-// Results in the Query view: several in one graph, as CSV, and why a join has none.
+// Results in the Query view: several in one graph, as a table, as CSV, and why a join has none.
 import assert from 'node:assert/strict'
 import { readFile } from 'node:fs/promises'
 import type { Locator } from 'playwright-core'
 import { paramsOfQuery } from '../src/query/link'
-import { fitsPhoneAndDesk, hasText, isSettled } from './asserts'
+import { copies, fitsPhoneAndDesk, hasText, isSettled, showsAllColumns } from './asserts'
 import type { Check } from './main'
 
 const searchFor = (...expressions: string[]) => `?${paramsOfQuery(...expressions).toString()}`
+const tableOf = (expr: string) => `?${new URLSearchParams({ 'g0.expr': expr, 'g0.tab': 'table' }).toString()}`
 const withLabel = (value: string) => `label_replace(vector(-1), "a", "${value}", "", "")`
 
 async function download(part: Locator): Promise<string> {
@@ -61,6 +62,74 @@ export const results: Check[] = [
       assert.match(await page.locator('.legend-row').innerText(), /x {2}y/)
       await page.getByRole('tab', { name: 'Table' }).click()
       assert.equal(await page.getByRole('cell').first().innerText(), 'x  y')
+    },
+  },
+  {
+    name: 'results: the Value column of a table is in sight at any width',
+    run: async (user, world) => {
+      const { page, open } = user
+      const values = page.getByRole('region', { name: 'Result' }).locator('tr > :last-child')
+      const tables = {
+        up: 'up',
+        rates: 'topk(6, rate(prometheus_http_request_duration_seconds_bucket[1h]))',
+        wide: 'node_uname_info * on (instance) group_right (release, version, machine) node_os_info',
+        range: 'node_load1[5m]',
+        histogram: 'rate(checkout_duration_seconds[5m])',
+      }
+      for (const [name, expr] of Object.entries(tables)) {
+        await open(tableOf(expr))
+        await hasText(values, /\d/)
+        if (name === 'histogram') await values.locator('summary').click()
+        for (const width of [1200, 720, 390]) {
+          await page.setViewportSize({ width, height: 700 })
+          await page.getByRole('button', { name: 'As text' }).waitFor({ state: width > 700 ? 'visible' : 'detached' })
+          const right = await values.evaluateAll((all) => Math.max(...all.map((one) => one.getBoundingClientRect().right)))
+          assert(right <= width, `at ${width} px, the values of ${name} end at ${right} px`)
+          if (width === 720) await world.picture(user, `table-${name}-720`)
+        }
+        await showsAllColumns(page)
+        await fitsPhoneAndDesk(user, world, `table-${name}`)
+      }
+    },
+  },
+  {
+    name: 'results: a click on a label copies a matcher that selects its series',
+    look: { theme: 'light', width: 1200 },
+    run: async (user, world) => {
+      const { page, open } = user
+      const cells = page.getByRole('cell')
+      await open(tableOf('node_cpu_seconds_total{cpu="0", mode="idle"}'))
+      await copies(cells.getByText('node_cpu_seconds_total'), 'node_cpu_seconds_total')
+      await copies(cells.getByText('idle'), 'mode="idle"')
+      await world.picture(user, 'copy-label-1200')
+
+      // Selecting text leaves the clipboard alone.
+      const box = await cells.getByText('node_cpu_seconds_total').boundingBox()
+      assert(box)
+      await page.mouse.move(box.x + 2, box.y + 8)
+      await page.mouse.down()
+      await page.mouse.move(box.x + 60, box.y + 8)
+      await page.mouse.up()
+      assert.equal(await page.evaluate(() => navigator.clipboard.readText()), 'mode="idle"')
+
+      await page.setViewportSize({ width: 390, height: 700 })
+      await copies(cells.getByText('cpu="0"'), 'cpu="0"')
+      await world.picture(user, 'copy-label-390')
+
+      await open(tableOf('last_over_time(hostile_total[1h])'))
+      await hasText(cells, 'onerror')
+      for (const label of await cells.getByText(/^value=/).all()) {
+        await copies(label, await label.innerText())
+        const query = `last_over_time(hostile_total{${await label.innerText()}}[1h])`
+        const response = await fetch(`${world.node}/api/v1/query`, { method: 'POST', body: new URLSearchParams({ query }) })
+        const { data } = (await response.json()) as { data?: { result: unknown[] } }
+        assert.equal(data?.result.length, 1, query)
+      }
+
+      await open(searchFor(withLabel('x')))
+      await page.getByRole('application').press('ArrowLeft')
+      await page.keyboard.press('Enter')
+      await copies(page.locator('.tip.held dd'), 'a="x"')
     },
   },
   {

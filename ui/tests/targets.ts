@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { hostname } from 'node:os'
 import type { Page } from 'playwright-core'
-import { fits, hasText, isSettled, showsAllColumns } from './asserts'
+import { copies, fits, hasText, isSettled, showsAllColumns } from './asserts'
 import type { Appearance } from './browser'
 import type { Check } from './main'
 import { withNode } from './server'
@@ -44,6 +44,7 @@ const listed = (binary: string, look: Appearance): Check => ({
       await isSettled(page)
       assert.equal(await rows.filter({ hasText: 'owner' }).count(), 0, 'a standalone node names an owner')
       await fits(page)
+      await copies(rows.getByText('job=wrong', { exact: true }).first(), 'job="wrong"')
       await picture(user, `targets-${look.width}`)
 
       await open('?view=targets&state=dropped&job=wrong')

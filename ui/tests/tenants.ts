@@ -133,6 +133,11 @@ const asTenant = (binary: string): Check => ({
 
       await open('?view=tenants&tenant=trial')
       await hasText(page.getByRole('alert'), 'its own tenant')
+
+      for (const link of ['config', 'flags']) {
+        await open(link)
+        await hasText(page.getByRole('status'), 'This view covers all tenants')
+      }
     }),
 })
 

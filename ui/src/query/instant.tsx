@@ -1,14 +1,15 @@
-// An instant query's result as a table: a column for each label, or each series as text.
+// An instant query's result as a table: a column for each label, or each series as text, as always on a phone.
 import type { ComponentChildren } from 'preact'
 import { useMemo } from 'preact/hooks'
 import type { InstantSeries, Labels, Moment, MomentHistogram, Result } from '../api/query'
 import { number } from '../api/columns'
-import { CopyButton } from '../ui/copy'
+import { CopyButton, copyOnClick } from '../ui/copy'
+import { useIsNarrow } from '../ui/narrow'
 import { type Column, Table } from '../ui/table'
 import { counted } from '../ui/units'
 import { asSpreadsheetText } from './csv'
 import { Histogram } from './histogram'
-import { labelValue, moment, seriesText } from './text'
+import { labelValue, matcherText, moment, selectorParts, seriesText } from './text'
 
 /** With more labels than this, series are shown as text. */
 const COLUMNS_MAX = 30
@@ -40,6 +41,29 @@ function Samples({ samples, utc }: { samples: (Moment | MomentHistogram)[]; utc:
         </div>
       ))}
     </div>
+  )
+}
+
+/** A label's value in its column. A click copies the matcher, or for the metric name a selector. */
+function LabelCell({ name, value }: { name: string; value: string }) {
+  if (value === '') return null
+  const copied = name === '__name__' ? seriesText({ __name__: value }) : matcherText(name, value)
+  return (
+    <span class="verbatim">
+      <span {...copyOnClick(copied)}>{value}</span>
+    </span>
+  )
+}
+
+/** The text of `seriesText`, in which a click copies the metric name or a matcher. */
+function SeriesCell({ labels }: { labels: Labels }) {
+  const { head, matchers } = selectorParts(labels)
+  const copying = (text: string) => <span {...copyOnClick(text)}>{text}</span>
+  return (
+    <code class="verbatim">
+      {head !== '' && copying(head)}
+      {(head === '' || matchers.length > 0) && ['{', <wbr />, matchers.map((one, at) => [at > 0 && ', ', copying(one)]), '}']}
+    </code>
   )
 }
 
@@ -78,6 +102,7 @@ interface InstantProps {
 
 export function Instant({ result, asText, utc }: InstantProps) {
   const rows = useMemo(() => rowsOf(result, utc), [result, utc])
+  const isNarrow = useIsNarrow()
   const columns = useMemo(() => {
     const names = labelColumns(rows.map(({ labels }) => labels))
     const value: Column<Row> = {
@@ -91,17 +116,17 @@ export function Instant({ result, asText, utc }: InstantProps) {
       name: 'series',
       title: 'Series',
       by: ({ labels }) => seriesText(labels),
-      cell: ({ labels }) => <code class="verbatim">{seriesText(labels)}</code>,
+      cell: ({ labels }) => <SeriesCell labels={labels} />,
     }
-    if (asText || names.length > COLUMNS_MAX || names.length === 0) return [series, value]
+    if (asText || isNarrow || names.length > COLUMNS_MAX || names.length === 0) return [series, value]
     const labels = names.map((name): Column<Row> => ({
       name: `label ${name}`,
       title: name === '__name__' ? 'Metric' : name,
       by: (one) => labelValue(one.labels, name),
-      cell: (one) => <span class="verbatim">{labelValue(one.labels, name)}</span>,
+      cell: (one) => <LabelCell name={name} value={labelValue(one.labels, name)} />,
     }))
     return [...labels, value]
-  }, [rows, asText])
+  }, [rows, asText, isNarrow])
   if (result.resultType === 'scalar' || result.resultType === 'string') {
     return (
       <p class="single">
@@ -110,7 +135,7 @@ export function Instant({ result, asText, utc }: InstantProps) {
     )
   }
   return (
-    <>
+    <div class="instant">
       <Table
         caption="Result"
         columns={columns}
@@ -119,6 +144,6 @@ export function Instant({ result, asText, utc }: InstantProps) {
         empty="No series has a value at this time. The graph may show earlier ones."
       />
       {rows.length > 0 && <CopyButton text={() => tabbed(rows)} label="Copy table" title="Copy for a spreadsheet" />}
-    </>
+    </div>
   )
 }

@@ -1,4 +1,5 @@
 // A result's display options and statistics.
+import { useIsNarrow } from '../ui/narrow'
 import { counted } from '../ui/units'
 import type { GraphResult, RawResult, TableResult } from './result'
 import type { Display, Panel } from './state'
@@ -56,6 +57,7 @@ export function DisplayOptions({ panel, change, hasHeatmap }: OptionsProps & { h
 
 export function Options({ panel, change, isCombined }: OptionsProps & { isCombined: boolean }) {
   const toggle = togglesOf({ panel, change })
+  const isNarrow = useIsNarrow()
   const isPromql = panel.language === 'promql'
   const both = (
     <>
@@ -68,7 +70,7 @@ export function Options({ panel, change, isCombined }: OptionsProps & { isCombin
   if (panel.tab === 'table') {
     return (
       <>
-        {toggle('asText', 'As text', 'Series as text instead of a column for each label')}
+        {!isNarrow && toggle('asText', 'As text', 'Series as text instead of a column for each label')}
         {both}
       </>
     )

@@ -73,12 +73,22 @@ export function pairsOf(labels: Labels): [name: string, value: string][] {
     .sort(([a], [b]) => (a < b ? -1 : 1))
 }
 
+/** Formats a label as a PromQL matcher, such as `job="api"`. */
+export function matcherText(name: string, value: string): string {
+  return `${PLAIN_LABEL.test(name) ? name : quote(name)}=${quote(value)}`
+}
+
+/** The parts of a series' selector: the metric name before the braces, which may be empty, and the matchers in them. */
+export function selectorParts(labels: Labels): { head: string; matchers: string[] } {
+  const name = labels.__name__ ?? ''
+  const matchers = pairsOf(labels).map(([key, value]) => matcherText(key, value))
+  if (name !== '' && !PLAIN_METRIC.test(name)) matchers.unshift(quote(name))
+  return { head: PLAIN_METRIC.test(name) ? name : '', matchers }
+}
+
 /** Formats a series as a PromQL selector. */
 export function seriesText(labels: Labels): string {
-  const name = labels.__name__ ?? ''
-  const matchers = pairsOf(labels).map(([key, value]) => `${PLAIN_LABEL.test(key) ? key : quote(key)}=${quote(value)}`)
-  if (name !== '' && !PLAIN_METRIC.test(name)) matchers.unshift(quote(name))
-  const head = PLAIN_METRIC.test(name) ? name : ''
+  const { head, matchers } = selectorParts(labels)
   if (matchers.length === 0) return head || '{}'
   return `${head}{${matchers.join(', ')}}`
 }

@@ -5,14 +5,15 @@ import { number } from '../api/columns'
 import type { Labels } from '../api/query'
 import type { Alert } from '../api/rules'
 import { paramsOfQuery } from '../query/link'
-import { full, seriesText } from '../query/text'
+import { full, matcherText, seriesText } from '../query/text'
 import { formatDuration } from '../query/time'
+import { copyOnClick } from '../ui/copy'
 import { Link } from '../ui/router'
 import { More } from '../ui/table'
 import { count, moment, span } from '../ui/units'
 import { WebLink } from '../ui/weblink'
 import { paramsOfPreview } from './draft'
-import { type Entry, pairTexts, type State } from './entries'
+import type { Entry, State } from './entries'
 
 const ALERTS_SHOWN = 5
 
@@ -22,10 +23,11 @@ export function Badge({ state }: { state: State }) {
   return <span class={`tag ${state}`}>{state}</span>
 }
 
-export function Pairs({ labels }: { labels: Labels }) {
-  return pairTexts(labels).map((pair) => (
-    <code key={pair} class="tag">
-      {pair}
+/** Labels as tags. A click on a tag copies its matcher. */
+export function Pairs({ labels = {} }: { labels: Labels | undefined }) {
+  return Object.entries(labels).map(([name, value]) => (
+    <code key={name} {...copyOnClick(matcherText(name, value))} class="tag copies">
+      {name}={value}
     </code>
   ))
 }

@@ -11,6 +11,8 @@ export interface Hit {
   title: string
   /** Labels and other details. */
   rows: readonly (readonly [name: string, value: string])[]
+  /** Whether `rows` are the labels of a series, so that a click on one can copy its matcher. */
+  isSeries?: boolean
 }
 
 export interface Layer {

@@ -184,6 +184,7 @@ export class Lines implements Layer {
       value: full(columns.values[place] ?? NaN),
       title: labels.__name__ ?? '',
       rows: pairsOf(labels),
+      isSeries: true,
     }
   }
 }

@@ -1,5 +1,7 @@
 // The graph's tooltip. It updates the DOM directly, since rendering on every mouse move would stutter.
 import { escapeBidi } from '../../ui/bidi'
+import { copyOnClick } from '../../ui/copy'
+import { matcherText } from '../text'
 import type { Hit } from './layer'
 
 const LABELS_MAX = 20
@@ -10,6 +12,11 @@ function element(name: string, kind: string, text = ''): HTMLElement {
   made.className = kind
   made.textContent = escapeBidi(text)
   return made
+}
+
+function labelElement(name: string, value: string): HTMLElement {
+  const { class: kind, title, onClick } = copyOnClick(matcherText(name, value))
+  return Object.assign(element('dd', kind, value), { title, onclick: onClick })
 }
 
 export class Tooltip {
@@ -65,13 +72,15 @@ export class Tooltip {
     this.box.style.transform = `translate(${Math.round(x)}px, ${Math.round(y)}px)`
   }
 
-  private fill(time: string, { color, value, title, rows }: Hit): void {
+  private fill(time: string, { color, value, title, rows, isSeries }: Hit): void {
     const head = element('div', 'tip-value')
     const swatch = element('span', 'swatch')
     swatch.style.background = color
     head.append(swatch, element('b', '', value), element('span', '', title))
     const list = element('dl', '')
-    for (const [name, text] of rows.slice(0, LABELS_MAX)) list.append(element('dt', '', name), element('dd', '', text))
+    for (const [name, text] of rows.slice(0, LABELS_MAX)) {
+      list.append(element('dt', '', name), isSeries ? labelElement(name, text) : element('dd', '', text))
+    }
     if (rows.length > LABELS_MAX) list.append(element('dt', '', `and ${rows.length - LABELS_MAX} more`))
     this.box.replaceChildren(
       element('div', 'muted', time),
