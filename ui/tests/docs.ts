@@ -2,8 +2,14 @@
 import assert from 'node:assert/strict'
 import { readdir } from 'node:fs/promises'
 import { TOPICS } from '../src/docs/topics'
-import { fits, hasText, isInSight, isSettled, searchOf, showsAllColumns } from './asserts'
+import { fits, fitsPhoneAndDesk, hasText, isInSight, isSettled, searchOf, showsAllColumns } from './asserts'
 import type { Check } from './main'
+
+/** Its longest line has 60 characters, the most that fit on a phone. */
+const CHART = `CPU per sample, less is better
+first    ███▌                                         1.1 µs
+second   ██████████████████████████████████████████  13.0 µs
+third    ▏                                            0.1 µs`
 
 export const docs: Check[] = [
   {
@@ -71,6 +77,29 @@ export const docs: Check[] = [
       await hasText(page.getByRole('status'), 'No section')
       await page.goBack()
       assert.equal(searchOf(page), '?view=docs&page=api')
+    },
+  },
+  {
+    name: 'docs: a bar chart of block characters fits on a phone, with its columns aligned',
+    run: async (user, world) => {
+      const { page, open } = user
+      const body = ['# Benchmarks', '```text', CHART, '```'].join('\n')
+      await page.route('**/benchmarks.md', (route) => route.fulfill({ body }))
+      await open('?view=docs&page=benchmarks')
+      assert.equal(await page.locator('pre').textContent(), CHART)
+      await fitsPhoneAndDesk(user, world, 'docs-chart')
+
+      await page.setViewportSize({ width: 390, height: 700 })
+      await showsAllColumns(page)
+      // The text after a bar ends with its line.
+      const ends = await page.locator('.text-bar').evaluateAll((bars) =>
+        bars.map((bar) => {
+          const rest = new Range()
+          rest.selectNode(bar.nextSibling ?? bar)
+          return rest.getClientRects()[0]?.right ?? NaN
+        }),
+      )
+      assert(ends.length === 3 && Math.max(...ends) - Math.min(...ends) < 1, `the lines end at ${ends.join(', ')} px`)
     },
   },
   {

@@ -43,6 +43,30 @@ function renderTable(head: Inline[][], rows: Inline[][][], page: string) {
   )
 }
 
+/** A bar of a chart: full blocks, and then perhaps one of the blocks that are seven to one eighths wide. */
+const BAR = /(█+[▉-▏]?|[▉-▏])/
+const EIGHTHS = '▏▎▍▌▋▊▉█'
+
+/** CSS paints the bar, since fonts leave seams between the blocks, or lack them and substitute wider ones. */
+function renderBar(bar: string) {
+  const filled = bar.length - 1 + (EIGHTHS.indexOf(bar.slice(-1)) + 1) / 8
+  return (
+    <span class="text-bar" style={{ width: `${bar.length}ch`, backgroundSize: `${filled}ch 70%` }}>
+      {bar}
+    </span>
+  )
+}
+
+function renderCodeBlock(text: string) {
+  if (!BAR.test(text)) return <pre tabIndex={0}>{text}</pre>
+  const columns = Math.max(...text.split('\n').map((line) => line.length))
+  return (
+    <pre class="text-chart" tabIndex={0}>
+      <span style={{ '--columns': columns }}>{text.split(BAR).map((part, at) => (at % 2 === 0 ? part : renderBar(part)))}</span>
+    </pre>
+  )
+}
+
 /** Links are relative to `page`. */
 export function renderBlocks(blocks: readonly Block[], page: string): ComponentChildren {
   return blocks.map((block) => {
@@ -52,7 +76,7 @@ export function renderBlocks(blocks: readonly Block[], page: string): ComponentC
       case 'paragraph':
         return <p>{renderInline(block.content, page)}</p>
       case 'code':
-        return <pre tabIndex={0}>{block.text}</pre>
+        return renderCodeBlock(block.text)
       case 'quote':
         return <blockquote>{renderBlocks(block.blocks, page)}</blockquote>
       case 'list': {
