@@ -118,7 +118,7 @@ export function parseMarkdown(text: string): Block[] {
 }
 
 /** The pages that are not in `docs`. The made-up root lets a link with too many `..` leave the repository. */
-const PATHS = new Map([
+export const PATHS = new Map([
   ['README', '/repo/README.md'],
   ['CHANGELOG', '/repo/CHANGELOG.md'],
   ['benchmarks', '/repo/perf/README.md'],
