@@ -1,4 +1,5 @@
-//! Words that YAML can read as numbers or booleans: texts keep them, and the dump loads back.
+//! Words that YAML can read as numbers or booleans, such as `010` or `no`. String settings must
+//! keep them as written, and the printed configuration must load back unchanged.
 
 use super::testing::load_with;
 use super::web::WebConfig;
@@ -26,7 +27,7 @@ const WORDS: [&str; 18] = [
     "123456789012345678901234567890",
 ];
 
-/// Files with every kind of structured setting, in which `@` stands for a text.
+/// Files with every kind of structured setting. Tests replace each `@` with a string.
 const STRUCTURES: [&str; 10] = [
     "tenants: {label: no, header: true, file: @}",
     "global: {external_labels: {a: @, @: b}}",
@@ -54,7 +55,7 @@ fn nested(key: &str, value: &str) -> String {
 #[track_caller]
 fn assert_loads_back(config: &Config) {
     let mut again = load(&config.text()).unwrap();
-    // The dump has the role itself, and not the keys that imply it.
+    // The printed configuration states the role explicitly, instead of the keys that implied it.
     again.role.is_by_clusters = config.role.is_by_clusters;
     assert_eq!(again, *config);
 }
@@ -65,7 +66,8 @@ fn every_text_setting_is_read_as_written() {
     for setting in SETTINGS {
         let expected = setting.expected();
         let is_text = expected == "a string" || expected.starts_with("a path");
-        // These need a second setting, or are label names. `STRUCTURES` has them.
+        // Skips the settings that need a second setting or are label names. `STRUCTURES` covers
+        // them.
         if !is_text
             || setting.is_under(&["tenants.label", "tenants.file"])
             || setting.is_under(&["db.discovery.m3dbCluster.tls", "db.discovery.m3dbCluster.auth"])
@@ -195,7 +197,7 @@ fn the_dump_of_every_setting_loads_back() {
         }
     }
 
-    // The others have one value, or need a second setting.
+    // These settings are exempt, because they have only one valid value or need a second setting.
     let is_special = |setting: &super::Setting| {
         setting.expected().starts_with("only ")
             || setting.is_under(&["db.discovery.", "db.hostID.resolver"])
@@ -212,7 +214,7 @@ fn the_dump_of_any_text_loads_back_and_cannot_be_misread() {
         ["null", "NULL", "~", "...", "a: #b", r"\x24{A}", r#"\"\\\n\x7f\x85\u2028\ufeff\uffff"#];
     let files = [&STRUCTURES[..], &["{dataDir: @, backup: {to: @}, db: {hostID: {value: @}}}"]];
     for file in files.concat() {
-        // A label value of a StatsD mapping is a template.
+        // A label value of a StatsD mapping is a template, so it cannot hold a literal `${A}`.
         let odd = odd.iter().filter(|word| !(file.starts_with("statsd") && word.contains("x24")));
         for word in ["no", "010", "1.10"].iter().chain(odd) {
             assert_loads_back(&load(&file.replace('@', &format!("\"{word}\""))).unwrap());

@@ -1,5 +1,6 @@
-//! Sends the same queries, in turns, to servers that hold the same samples, and compares first
-//! their results and then the CPU time that each query takes.
+//! Sends the same queries to servers that hold the same samples, and compares first their results
+//! and then the CPU time that each query takes. The servers alternate in *turns*, and in each turn
+//! one server repeats one query.
 //!
 //! The queries stand for those of dashboards, alerts and people: few series and many, an instant
 //! and a range, all kinds of matchers.
@@ -22,17 +23,19 @@ use std::time::{Duration, Instant};
 
 /// Turns of each server for each query.
 pub(crate) const TURNS: usize = 5;
-/// A turn repeats a query until the server has used this much CPU: CPU clocks are not exact.
+/// A turn repeats a query until the server has used this much CPU time, because CPU clocks are too
+/// coarse for a single request.
 const TURN_CPU_S: f64 = 0.03;
 /// Most requests of a turn.
 const REQUESTS_MAX: usize = 200;
-/// Relative difference that two orders of adding floats may make.
+/// The relative difference up to which results are equal. Servers add floats in different orders.
 const TOLERANCE: f64 = 1e-9;
 /// How long some servers take until written samples can be read.
 const VISIBLE_MAX: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(250);
 
-/// A query: its name, its text, its range and its step in seconds; a range of zero is an instant.
+/// A query's name, text, range in seconds and step in seconds. A range of zero means an instant
+/// query.
 type Query = (&'static str, &'static str, i64, i64);
 
 /// The queries of the section `queries` of `perf/run`.
@@ -75,7 +78,7 @@ const DAY: &[Query] = &[
 
 const DAY_S: i64 = 86_400;
 
-/// Section `month`: few series, and all that they ever had.
+/// The section `month` of `perf/run`: few series, queried over their whole history.
 const MONTH: &[Query] = &[
     ("one series, 30 d", r#"go_threads{namespace="team-1"}"#, 30 * DAY_S, 3600),
     ("sum(rate(1h)), 30 d", "sum(rate(http_requests_total[1h]))", 30 * DAY_S, 3600),
@@ -97,7 +100,8 @@ const WIDE: &[Query] = &[
     ("sum of gauges, 24 h", r#"sum by (namespace) ({__name__=~"go_.+"})"#, DAY_S, 30),
 ];
 
-/// Section `cores`: what a node divides among its cores, or need not read.
+/// The section `cores` of `perf/run`: queries that a node can divide among its cores, or for which
+/// it can skip reading some series.
 const CORES: &[Query] = &[
     ("few groups", "sum by (namespace) (rate(http_requests_total[5m]))", 3000, 60),
     ("many groups", "sum by (pod) (rate(http_requests_total[5m]))", 3000, 60),
@@ -126,7 +130,7 @@ const CORES: &[Query] = &[
     ("regular expression", r#"count(go_threads{pod=~".*worker.*"})"#, 0, 0),
 ];
 
-/// Section `year`: few series beside many others.
+/// The section `year` of `perf/run`: queries that select a few series out of many, over a year.
 const YEAR: &[Query] = &[
     (
         "few series, 364 d",
@@ -206,7 +210,7 @@ pub(crate) struct Side {
 }
 
 impl Side {
-    /// Starts the servers of `options`, or connects to those that run.
+    /// Starts the servers of `options`, or connects to them if they are already running.
     pub(crate) fn all(options: &Options) -> Result<Vec<Self>, String> {
         let sides = options.sides()?.into_iter().map(Self::start).collect();
         process::pin(options.cpu);
@@ -258,7 +262,7 @@ impl Side {
     fn query(&mut self, request: &str) -> Result<(), String> {
         let mut status = self.connection.exchange(request.as_bytes());
         if status.is_err() {
-            // Some servers close a connection of a certain age.
+            // Reconnects once, since some servers close a connection after a certain time.
             self.connection = Connection::open(&self.target)?;
             status = self.connection.exchange(request.as_bytes());
         }
@@ -269,7 +273,7 @@ impl Side {
         }
     }
 
-    /// CPU milliseconds of one request, from many.
+    /// Repeats `request` for one turn, and returns the server's mean CPU milliseconds per request.
     pub(crate) fn turn(&mut self, request: &str) -> Result<f64, String> {
         let begun = self.cpu_s()?;
         let mut requests = 0;
@@ -293,15 +297,16 @@ pub(crate) fn wait_until_quiet(sides: &[Side]) -> Result<(), String> {
     process::wait_until_quiet(&Vec::from_iter(sides.iter().map(|side| side.pid)))
 }
 
-/// Waits until the servers are quiet, and returns the CPU microseconds per sample that each has
-/// used since it had used `before_s`.
+/// Waits until the servers are idle. Returns the CPU microseconds per sample that each server has
+/// used since `before_s`, an earlier result of [`cpu_of`].
 pub(crate) fn load_us(sides: &[Side], before_s: &[f64], samples: u64) -> Result<Vec<f64>, String> {
     wait_until_quiet(sides)?;
     let used_s = cpu_of(sides)?.into_iter().zip(before_s).map(|(now, then)| now - then);
     Ok(used_s.map(|used_s| used_s * 1e6 / samples as f64).collect())
 }
 
-/// Loads the servers in turns, so that a slow minute of the machine is one for all.
+/// Loads the servers in alternating turns, so that a slow period of the machine affects all of them
+/// alike. Returns each server's CPU microseconds per sample.
 fn load_all(options: &Options, sides: &[Side], bodies: &Bodies) -> Result<Vec<f64>, String> {
     let own = sides.iter().map(|side| pair::others(&sides[0].options, &side.options));
     let own = own.collect::<Result<Vec<_>, _>>()?;
@@ -316,7 +321,7 @@ fn load_all(options: &Options, sides: &[Side], bodies: &Bodies) -> Result<Vec<f6
     load_us(sides, &before_s, bodies.facts.samples)
 }
 
-/// Compares the servers. Those that run already were loaded before.
+/// Compares the servers. Servers that are already running must have been loaded before.
 pub(crate) fn run(options: &Options) -> Result<Vec<Record>, String> {
     let bodies = if options.command.is_empty() {
         Bodies::none(options)
@@ -345,8 +350,9 @@ pub(crate) fn run(options: &Options) -> Result<Vec<Record>, String> {
     Ok(records(&sides, &load_us, &figures, begin))
 }
 
-/// Compares and times one query; `None` if the data set is too small to have its series. Until
-/// `visible` it waits for a server that lacks series.
+/// Compares the results of one query and measures its CPU time. Returns `None` if the data set is
+/// too small to have the query's series. If a server returns too few series, retries until the
+/// deadline `visible`.
 fn measure(sides: &mut [Side], path: &str, visible: Instant) -> Result<Option<Vec<Timed>>, String> {
     let expected = sides[0].rows(path)?;
     if expected.is_empty() {
@@ -387,9 +393,9 @@ pub(crate) struct Figures {
 pub(crate) struct Timed {
     /// The fraction of the CPU time that the busiest thread has used.
     pub(crate) busiest_share: Option<f64>,
-    /// CPU milliseconds of a request, in each turn; none if the server rejects the query.
+    /// The CPU milliseconds per request in each turn. Empty if the server rejects the query.
     pub(crate) turns_ms: Vec<f64>,
-    /// Whether the result is that of the first server.
+    /// Whether the result equals the first server's result.
     pub(crate) is_equal: bool,
 }
 
@@ -401,8 +407,8 @@ impl Timed {
     }
 }
 
-/// The records that compare the first server, and every other m3ring, with each server after it.
-/// `load_us` is empty if the load was not measured.
+/// One record for each compared pair of servers. The first server, and every other m3ring, is
+/// paired with each server after it in `sides`. `load_us` is empty if the load was not measured.
 pub(crate) fn records(
     sides: &[Side],
     load_us: &[f64],
@@ -427,8 +433,8 @@ pub(crate) fn records(
     (0..sides.len()).filter(is_ours).flat_map(with_later).map(record).collect()
 }
 
-/// Adds the medians of each query on two servers, and the geometric mean and the worst of their
-/// ratios.
+/// Adds to `record` each query's median CPU time on the two servers of `pair`, and the geometric
+/// mean and the worst of the ratios between the servers.
 fn record_figures(record: &mut Record, figures: &[Figures], pair: [usize; 2]) {
     let mut by_query = Record::default();
     let mut shares = Record::default();
@@ -480,7 +486,7 @@ fn rows(body: &[u8]) -> Result<Rows, String> {
     };
 
     let row = |row: &Value| {
-        // Maps of this parser are sorted, so equal labels are equal texts.
+        // The JSON parser sorts object keys, so equal label sets give equal strings.
         let points = match row["values"].as_array() {
             Some(points) => points.iter().map(point).collect(),
             None => vec![point(&row["value"])],

@@ -135,7 +135,7 @@ fn with_server(
     }
     let mut server = Server::start(options, target)?;
 
-    // After the start of the server, which would inherit it.
+    // Pins this process only now, because the server would have inherited the CPU affinity.
     pin(options);
     server.wait_ready(target, &options.ready)?;
     let record = work(Some(&server));

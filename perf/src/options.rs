@@ -4,7 +4,7 @@ use crate::workload::format::Format;
 use crate::workload::model::ROUND_MS;
 use std::path::PathBuf;
 
-/// Samples of a series must not change places.
+/// The shortest time between two rounds. With less, the samples of a series could be out of order.
 const ROUND_MS_MIN: i64 = 50;
 
 /// The text for `--help` and for a wrong command line.
@@ -291,7 +291,7 @@ impl Options {
         Ok(options)
     }
 
-    /// The options of the second server of a pair.
+    /// The options of the second server, in a run that compares two servers.
     pub(crate) fn other(&self) -> Self {
         Self {
             url: self.other_url.clone(),

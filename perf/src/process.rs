@@ -8,18 +8,20 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// How long a server has to be nearly idle to count as quiet, and the longest wait for that.
+/// How long a server has to be nearly idle to count as quiet. [`BUSY_MAX`] limits the wait.
 const QUIET_FOR: Duration = Duration::from_secs(8);
 const BUSY_MAX: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Usage {
-    /// Seconds in user mode. The kernel divides the exact total by samples of its clock.
+    /// Seconds in user mode. The kernel knows only the total CPU time exactly, and splits it into
+    /// user and system time by sampling.
     pub(crate) user_s: f64,
     /// Seconds in the kernel.
     pub(crate) system_s: f64,
-    /// Resident bytes, those of them that are anonymous, and the maximum so far.
+    /// The resident bytes. `anonymous` is the part that no file backs, and `peak` the maximum so
+    /// far.
     pub(crate) resident: u64,
     pub(crate) anonymous: u64,
     pub(crate) peak: u64,
@@ -64,7 +66,7 @@ impl Usage {
     }
 }
 
-/// The CPU nanoseconds of each thread of a process; none if the kernel does not tell.
+/// The CPU nanoseconds of each thread of a process. Empty if the kernel does not report them.
 pub(crate) struct ThreadTimes(BTreeMap<OsString, u64>);
 
 impl ThreadTimes {
@@ -97,15 +99,15 @@ pub(crate) fn exact_cpu_s(pid: u32) -> Result<f64, String> {
     seconds.ok_or_else(|| format!("the server's process {pid} has ended"))
 }
 
-/// Waits for the flushes and compactions after a load: they are part of its cost, and would count
-/// as work of the first queries.
+/// Waits until the processes have finished the flushes and compactions that follow a load. That
+/// work belongs to the cost of the load, and would otherwise count against the first queries.
 pub(crate) fn wait_until_quiet(pids: &[u32]) -> Result<(), String> {
     let read = || pids.iter().copied().map(exact_cpu_s).collect::<Result<Vec<_>, _>>();
     let begun = Instant::now();
     let mut busy = begun;
     let mut used_s = read()?;
 
-    // Only a server that was loaded for long has much left to do.
+    // Waits no longer than the CPU time used so far: a short load leaves little work behind.
     let most_s = used_s.iter().copied().fold(0.0, f64::max);
     let quiet_for = QUIET_FOR.min(Duration::from_secs_f64(most_s));
     while busy.elapsed() < quiet_for && begun.elapsed() < BUSY_MAX {
@@ -141,7 +143,7 @@ impl Machine {
 
     fn parse(stat: &str) -> Self {
         let line = stat.lines().next().unwrap_or_default();
-        // Time of guests is included in the first eight.
+        // Only the first eight fields are summed, since they already include the time of guests.
         let ticks: Vec<u64> =
             line.split_whitespace().skip(1).take(8).filter_map(|t| t.parse().ok()).collect();
         let at = |index: usize| ticks.get(index).copied().unwrap_or(0);
@@ -212,7 +214,7 @@ pub(crate) fn entries(dir: &Path) -> Vec<Entry> {
     use std::os::unix::fs::MetadataExt;
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
-        // A server may remove a file in between.
+        // The server may have removed the file since it was listed.
         let Ok(metadata) = entry.metadata() else { continue };
         let name = entry.file_name().to_string_lossy().into_owned();
         if metadata.is_dir() {

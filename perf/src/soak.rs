@@ -1,9 +1,10 @@
-//! The soak test: writes and queries at a steady rate for long, and fails if anything grows.
-//! `perf/soak` runs the node, whose clock goes faster than ours. Its other parts are [`cluster`]
-//! and [`year`].
+//! The soak test: writes and queries at a steady rate for a long time, and fails if resource usage
+//! or latency grows. `perf/soak` runs the node, with a clock that goes faster than real time.
+//! [`cluster`] and [`year`] are the other soak tests.
 //!
-//! The run is cut into turns, and each gives a row of figures. The first third of the turns is for
-//! retention and caches to fill. The last third must then have the figures of the middle one.
+//! A *round* writes one sample of every series. The rounds are grouped into *turns*, and each turn
+//! gives a row of figures. In the first third of the turns, the retention and the caches fill. The
+//! figures of the last third must then be about the same as those of the middle third.
 
 pub(crate) mod cluster;
 mod growth;
@@ -25,10 +26,12 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 const MIB: f64 = 1_048_576.0;
-/// After each turn, the samples of `up` in this many turns are counted. They reach into files.
+/// After each turn, the samples of `up` in this many past turns are counted. That reaches back far
+/// enough to read block files.
 const COUNTED_TURNS: usize = 3;
 
-/// Levels are the means of a turn's rounds, in the order of [`Soak::levels`]. Latencies follow.
+/// The columns of a row. The first are the values of [`Soak::levels`], in that order, each averaged
+/// over the rounds of a turn. The latencies follow.
 const FIGURES: [Figure; 11] = [
     Figure("anonymous MiB", 1.1, 8.0),
     Figure("disk MiB", 1.1, 8.0),
@@ -44,7 +47,7 @@ const FIGURES: [Figure; 11] = [
 ];
 const GAUGES: [&str; 4] =
     ["process_open_fds", "m3ring_tasks", "m3ring_series", "m3ring_downsample_series"];
-/// Unless these grow in the last third, the run has not tested what it is meant to.
+/// Counters that must rise in the last third. Otherwise the run has not tested what it is meant to.
 const ACTIVITIES: [&str; 6] = [
     "m3ring_flushes_total",
     "m3ring_block_files_merged_total",
@@ -177,7 +180,7 @@ impl Soak<'_> {
         std::thread::sleep(self.round.mul_f64(rounds).saturating_sub(self.begun.elapsed()));
     }
 
-    /// Sends the requests of a lane, spread over their rounds.
+    /// Sends the requests of a lane, which has one connection, evenly spaced within each round.
     fn write(&self, lane: &mut [Chunk], rounds: &Range<usize>) -> Result<Latencies, String> {
         let mut connection = Connection::open(&self.target)?;
         let mut latencies = Latencies::default();
@@ -238,7 +241,7 @@ fn unix_s(time: jiff::Timestamp) -> f64 {
     time.as_duration().as_secs_f64()
 }
 
-/// Replaces a file at once, so that its reader never sees a part of it.
+/// Replaces a file atomically, so that a reader never sees it half written.
 fn replace_file(path: &Path, text: &str) -> Result<(), String> {
     let new = path.with_extension("new");
     let replaced = std::fs::write(&new, text).and_then(|()| std::fs::rename(&new, path));
@@ -265,7 +268,8 @@ fn sum(exposition: &str, family: &str) -> Result<f64, String> {
     sum.ok_or_else(|| format!("the node has no metric {family}"))
 }
 
-/// Says which figures are too much higher in the last third of the rows than in the middle one.
+/// Describes each figure that has grown too much from the middle third of the rows to the last
+/// third.
 fn growths(rows: &[Row]) -> Vec<String> {
     let third = rows.len() / 3;
     let (middle, last) = rows[rows.len() - 2 * third..].split_at(third);

@@ -34,7 +34,7 @@ fn query_range(client: &mut Client, query: &str, end_ms: i64, more: &str) -> Val
     client.get(&path).expect(200).json()
 }
 
-/// Queries that found kept steps.
+/// The number of queries that have found cached steps.
 fn found(node: &Node) -> f64 {
     node.metric("m3ring_query_cache_total{result=\"found\"}")
 }
@@ -46,7 +46,7 @@ fn dashboards_show_what_is_stored() {
     let node = Node::start(&["--cores", "0,1"]);
     let mut client = node.client();
     let now = now_ms() / STEP_MS * STEP_MS;
-    // Half an hour of a dashboard, at the end of which it is now.
+    // Replays half an hour of a dashboard's refreshes, ending at the current time.
     let begin = now - 120 * STEP_MS;
     for series in 0..8 {
         write(&mut client, series, (-200..0).map(|round| begin + round * STEP_MS));
@@ -70,7 +70,8 @@ fn dashboards_show_what_is_stored() {
             _ => {}
         }
 
-        // Only what is sent near its time leaves kept steps as they are.
+        // Writes only in the last rounds, whose timestamps are close to the real time. Older
+        // samples would count as late, and invalidate cached steps.
         if round > 95 {
             (0..8).for_each(|series| write(&mut client, series, [end].into_iter()));
         }
@@ -106,7 +107,8 @@ pub fn check_invalidation_by_metric(node: &Node) {
     };
     client.write("steady", &[(old_s * 1000, 1.0)]).expect(200);
 
-    // In a cluster, the last replica may store that sample a little later.
+    // Repeats until five queries in a row hit the cache. In a cluster, the last replica may store
+    // the sample of `steady` a little later, which invalidates the cached result.
     let mut written = 0;
     let mut hits_in_a_row = 0;
     while hits_in_a_row < 5 {
@@ -132,7 +134,8 @@ fn late_samples_leave_the_cached_results_of_other_metrics() {
     check_invalidation_by_metric(&Node::start(&["--cores", "0,1"]));
 }
 
-/// Checks that a late sample shows, and that the cached steps well before it are still used.
+/// Checks that a late sample appears in the result, and that the cached steps well before its
+/// timestamp are still used.
 pub fn check_invalidation_by_time(node: &Node) {
     let mut client = node.client();
     let end_s = now_ms() / 1000;
@@ -146,7 +149,8 @@ pub fn check_invalidation_by_time(node: &Node) {
         let cached = client.get(&path).json();
         assert_eq!(cached, client.get(&format!("{path}&nocache=1")).json(), "{minutes} minutes");
     }
-    // Two are too old. In a cluster, other replicas may respond now and then.
+    // Two of the nine samples are so old that no cached step remains. In a cluster there may be
+    // fewer hits, since other replicas sometimes respond.
     assert!((4.0..=7.0).contains(&(found(node) - before)), "{}", found(node) - before);
 }
 
@@ -167,7 +171,8 @@ fn a_refresh_has_the_infos_of_its_own_range() {
     }
     client.remote_write(&writer.body()).expect(200);
 
-    // Only the text of the first info depends on the range.
+    // The info of the first query has a text that depends on the time range, so that query gets no
+    // cache hits.
     for (query, hits) in [("histogram_quantile(0.5, panel)", 0.0), ("rate(panel[5m])", 2.0)] {
         for end in [now - 8 * STEP_MS, now, now] {
             let cached = query_range(&mut client, query, end, "");

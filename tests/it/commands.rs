@@ -65,7 +65,8 @@ fn check_reads_the_files_of_targets() {
     assert!(code == Some(1) && error.contains("t.json"), "{error}");
 }
 
-/// Runs what the systemd unit runs before a start, for the node of `dir` with its file `n.yml`.
+/// Runs the `ExecStartPre` command of the systemd unit, for the node in `dir` with the file
+/// `n.yml`.
 fn run_before_start(dir: &TempDir) -> (Option<i32>, String, String) {
     let unit = include_str!("../../deploy/systemd/m3ring.service");
     let line = unit.lines().find_map(|line| line.strip_prefix("ExecStartPre=")).unwrap();
@@ -154,7 +155,7 @@ fn the_unit_does_not_wait_forever_for_a_file_of_targets() {
     let dir = TempDir::new("check");
     let job = "scrape_configs: [{job_name: a, file_sd_configs: [{files: [t.json]}]}]";
     std::fs::write(dir.path().join("n.yml"), job).unwrap();
-    // Opening a pipe that has no writer blocks, as a mount does whose server is gone.
+    // Opening a pipe without a writer blocks, like opening a file on a mount whose server is gone.
     assert!(Command::new("mkfifo").arg(dir.path().join("t.json")).status().unwrap().success());
 
     let (code, _, warnings) = run_before_start(&dir);

@@ -490,7 +490,7 @@ downsample:
   rules: {mappingRules: []}
 "#;
 
-/// A query service before remote clusters.
+/// The file of an M3 query service that reads from remote clusters.
 const QUERY: &str = r"
 listenAddress: 0.0.0.0:7221
 backend: grpc
@@ -656,7 +656,7 @@ fn a_mistake_in_a_file_without_sections_is_named_as_it_stands_there() {
         assert_eq!(file(yaml).unwrap_err(), words);
     }
 
-    // A file that a later one corrects is still wrong.
+    // A mistake is an error even if a later file overrides the key.
     let files = [("a.yml", "lookbackDuration: x\n"), ("b.yml", "lookbackDuration: 1m\n")];
     let error = load_with(&["-f", "a.yml", "-f", "b.yml"], &files, &[]).unwrap_err();
     assert!(error.starts_with("a.yml:1: lookbackDuration is \"x\""), "{error}");

@@ -26,9 +26,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 /// Longest time from a node's start to `serving`, and from a request to its response. Far more than
 /// either takes; it only ends tests that hang.
 pub const PATIENCE: Duration = Duration::from_secs(180);
-/// How long a stopping node waits (see [`Node::terminate`]): up to 1.2 s for requests in flight.
+/// How long a stopping node may sleep (see [`Node::terminate`]). It waits up to 1.2 s for requests
+/// in flight.
 pub const STOP_TAKES: Duration = Duration::from_secs(2);
-/// Longest time that one of several stops may wait.
+/// How long the slowest stop may wait, in a test that stops a node several times.
 pub const STOP_MAX: Duration = Duration::from_secs(10);
 /// How often an expected state is checked.
 pub const POLL: Duration = Duration::from_millis(20);
@@ -53,7 +54,8 @@ pub struct Output(Arc<Mutex<(File, Vec<u8>)>>);
 impl Output {
     /// Collects `from` until its end. A thread keeps the pipe from filling up.
     pub fn collect(from: impl Into<OwnedFd>) -> Self {
-        // Only sockets have this method in std, but it works on any descriptor.
+        // The conversion is only for `set_nonblocking`. std has it only for sockets, but it works
+        // on any descriptor.
         let from = UnixStream::from(from.into());
         from.set_nonblocking(true).unwrap();
 
@@ -154,7 +156,8 @@ impl Node {
 
     /// What the node has logged since its last start.
     pub fn stderr(&self) -> String {
-        // A response can overtake the line about it. The log's thread sleeps once it has no more.
+        // The response to a request can arrive before its log line is written. So this waits until
+        // the node's log thread sleeps, which it does when its queue is empty.
         let is_writing = |stat: &String| stat.contains("(log) R ") || stat.contains("(log) D ");
         while self.of_threads("stat").iter().any(is_writing) {
             sleep(Duration::from_millis(1));
@@ -180,8 +183,8 @@ impl Node {
         self.stop("TERM")
     }
 
-    /// [`Self::terminate`] with any signal, named without `SIG`. It is sent only once, because a
-    /// second one kills.
+    /// Like [`Self::terminate`], with any signal, named without `SIG`. The signal is sent only
+    /// once, because a second signal makes the node exit at once.
     pub fn stop(&mut self, name: &str) -> (ExitStatus, Duration) {
         signal(self.pid(), name);
         const STEP: Duration = Duration::from_millis(10);
@@ -201,7 +204,7 @@ impl Node {
         }
     }
 
-    /// The file `name` in `/proc` of each thread.
+    /// The contents of `/proc/PID/task/TID/{name}` for each thread of the node.
     fn of_threads(&self, name: &str) -> Vec<String> {
         let threads = std::fs::read_dir(format!("/proc/{}/task", self.pid())).into_iter().flatten();
         let read = |thread: std::fs::DirEntry| std::fs::read_to_string(thread.path().join(name));
@@ -309,8 +312,8 @@ pub fn program() -> String {
     std::env::var("M3RING_BIN").unwrap_or_else(|_| env!("CARGO_BIN_EXE_m3ring").to_owned())
 }
 
-/// Replaces the ordinals after `--cores` by cpus of this process. Each start counts from another
-/// cpu; otherwise the nodes of all tests would be pinned to the first.
+/// Replaces the ordinals after `--cores` by CPUs that this process may use. Each start counts from
+/// a different CPU, since otherwise the nodes of all tests would be pinned to the first CPU.
 fn on_this_machine(args: &[&str]) -> Vec<String> {
     static STARTS: AtomicUsize = AtomicUsize::new(0);
     let mut cpus = m3_io::runtime::affinity();
@@ -352,7 +355,7 @@ fn serving(stderr: &str) -> Option<(SocketAddr, SocketAddr)> {
 
 /// Sends a signal, by its name without `SIG`, to a process that this test started.
 pub fn signal(pid: u32, name: &str) {
-    // Every machine has the shell's kill; std can only kill.
+    // Uses the shell's `kill`, which every machine has, because std can send only SIGKILL.
     let status = Command::new("sh").args(["-c", &format!("kill -{name} {pid}")]).status();
     assert!(status.expect("sh can be run").success(), "signal {name} to {pid}");
 }
@@ -420,7 +423,8 @@ pub fn now_ms() -> i64 {
     i64::try_from(since.as_millis()).unwrap()
 }
 
-/// Waits until `done` returns something; if it never does, names what was waited for.
+/// Waits until `done` returns `Some`. Panics with the text `what` if that takes longer than
+/// `within`.
 #[track_caller]
 pub fn until<T>(what: &str, within: Duration, mut done: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + within;
@@ -466,7 +470,7 @@ impl Drop for SetOnDrop<'_> {
     }
 }
 
-/// A program beside the node, ended when dropped.
+/// Another program that a test runs beside the node. It is ended when dropped.
 #[derive(Debug)]
 pub struct Program {
     child: Child,

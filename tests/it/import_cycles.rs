@@ -4,7 +4,7 @@ use crate::tidy::{files, none};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// Modules that are one thought in several files, with the reason.
+/// The groups of modules that may import each other, by crate. A comment gives each group's reason.
 const ALLOWED_CYCLES: &[(&str, &[&str])] = &[
     // Every system call has a simulated twin, and the simulated world uses the same types.
     (
@@ -27,8 +27,8 @@ const ALLOWED_CYCLES: &[(&str, &[&str])] = &[
             "uring",
         ],
     ),
-    // A route reads a request and chooses the form of its response: calls, replies and their errors
-    // are one vocabulary.
+    // A route reads a request and chooses the form of its response, so requests, replies and their
+    // errors refer to each other's types.
     ("http", &["api", "ingest", "reply"]),
     // The load generator's options describe its writes and its concurrent queries.
     ("perf", &["client", "load", "options", "queries", "workload"]),
@@ -37,7 +37,8 @@ const ALLOWED_CYCLES: &[(&str, &[&str])] = &[
 /// The modules that each module of a crate imports.
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
-/// The words behind `before`, also those in braces: `crate::{one, other::Name}`.
+/// The identifiers that directly follow `before` in `text`, including those in braces. With
+/// `crate::` as `before`, `crate::{one, other::Name}` gives `one` and `other`.
 fn words_behind(text: &str, before: &str) -> BTreeSet<String> {
     let word = |text: &str| -> String {
         text.trim_start().chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect()

@@ -112,7 +112,7 @@ fn a_full_namespace_does_not_block_vmagent() {
     );
     let args: Vec<_> = args.split(' ').map(str::to_owned).collect();
     let _agent = Program::run(&vmagent, &args, node.dir().path());
-    // Each round is a block of its own, with the known series and one too many.
+    // vmagent sends each round as a separate block, with the three known series and one too many.
     for value in ["2", "3", "4"] {
         let page: String = (1..=4).map(|n| format!("many{{n=\"{n}\"}} {value}\n")).collect();
         until("vmagent takes the samples", PATIENCE, || {
@@ -165,7 +165,7 @@ fn labels_over_the_limits_are_rejected_and_the_other_series_stored() {
 
 #[test]
 fn at_the_memory_limit_writes_and_queries_are_rejected_for_now() {
-    // Less than any process takes: the limit is reached from the first reading on.
+    // No process fits into this limit, so the node exceeds it from its first measurement on.
     let node = start_with("memory: { limit: 1000000 }\n", &["--cores", "0"]);
     let mut client = node.client();
     let body = write_body(&[]);
@@ -183,7 +183,8 @@ fn at_the_memory_limit_writes_and_queries_are_rejected_for_now() {
     assert!(metrics.contains("m3ring_memory_refused_total{what=\"query\"} 1"), "{metrics}");
 }
 
-/// Memory that the node may use above its limit: what arrives between two readings.
+/// How far the node may exceed its memory limit, because of writes that arrive between two
+/// measurements of its memory.
 const SLACK_MIB: u64 = 48;
 
 #[test]
@@ -214,7 +215,7 @@ fn a_flood_of_series_stays_within_the_memory_limit_and_the_node_recovers() {
         });
     };
 
-    // Until the node has evicted series to make room for further ones.
+    // Writes new series until the node has had to evict some.
     let evictions = || node.metric("m3ring_memory_reclaims_total{result=\"evicted\"}");
     let mut stored = 0;
     while evictions() == 0.0 {
@@ -286,7 +287,7 @@ fn limits_of_all_queries_change_while_the_node_runs() {
     let blocks = |limit: Value| json!({ "maxRecentlyQueriedSeriesBlocks": limit });
     assert_eq!(query(&[]).expect(200).header("m3-waited"), None);
 
-    // The count begins again with another lookback, so this is the first query that counts.
+    // Changing the lookback resets the limit's count, so the next query is the first that counts.
     set_query_limits(&node, &blocks(json!({ "limit": 30, "lookbackSeconds": 86400 })));
     query(&[]).expect(200);
     let rejected = query(&[]).expect(400).text();

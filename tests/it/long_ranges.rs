@@ -6,7 +6,7 @@ const DAYS: i64 = 60;
 
 #[test]
 fn one_series_is_read_without_the_labels_of_other_metrics() {
-    // Merging would read all labels, whenever it begins.
+    // Turns off merging into periods, which would read all labels at an unpredictable time.
     let args = ["--io.workers", "1", "--blocks.periodMax", "0s"];
     let mut node = Node::start(&args);
     let now = now_ms();

@@ -1,5 +1,5 @@
-//! Data under names that earlier versions misread. Such a version stored under `10` what its file
-//! called `010`, which a name in quotes reproduces.
+//! Data under names that earlier versions misread as YAML numbers or booleans. With `dataDir: 010`,
+//! such a version stored its data in `10`. The tests reproduce that with `dataDir: '10'`.
 
 use crate::cluster::machines::free_ports;
 use crate::harness::{Node, TempDir, assert_contains, now_ms, program, wait_until};
@@ -8,14 +8,15 @@ use serde_json::json;
 use std::process::Command;
 use std::sync::Arc;
 
-/// Starts a node with this file, which also decides on the data directory.
+/// Starts a node with the configuration `file` and without the harness' `--data-dir`, so that the
+/// file chooses the data directory.
 fn start(dir: &Arc<TempDir>, file: &str) -> Node {
     std::fs::write(dir.path().join("n.yml"), file).unwrap();
     let without_data_dir = ["sh", "-c", r#"shift 2; exec "$0" "$@""#];
     Node::try_start_through(&without_data_dir, dir, &["-f", "n.yml", "--cores", "0"]).unwrap()
 }
 
-/// The output of a command that has the file of the last start.
+/// Runs a subcommand with the configuration file of the last start, and returns its output.
 fn run(dir: &TempDir, args: &[&str]) -> String {
     let mut command = Command::new(program());
     let output = command.args(args).args(["-f", "n.yml"]).current_dir(dir.path()).output().unwrap();
@@ -38,7 +39,7 @@ fn a_node_keeps_the_misread_names_that_have_data() {
     let now = now_ms();
     let mut node = start(&dir, &standalone(["'10'", "'true'", "'1.1'", "'false'"]));
     node.client().write("kept", &[(now, 42.0)]).expect(200);
-    // Only that records the node's name in the data directory.
+    // Only a backup records the node's name in the data directory.
     node.wait_for_log("a backup is made");
     node.terminate();
     run(&dir, &["backup", "1.1"]);
@@ -55,7 +56,8 @@ fn a_node_keeps_the_misread_names_that_have_data() {
     assert!(!node.stderr().contains("progress is dropped") && !dir.path().join("010").exists());
     node.kill();
 
-    // Quotes choose the name as it is written, and its data then decide.
+    // A quoted name is used as written. Once that name has data, it is also used without the
+    // quotes.
     let mut node = start(&dir, &standalone(["'010'", "y", "'1.10'", "no"]));
     assert!(!node.stderr().contains("earlier versions") && dir.path().join("010").exists());
     assert_contains(&run(&dir, &["config"]), &["value: \"y\"", "\"name\":\"no\""]);

@@ -13,7 +13,7 @@ fn attributes(pairs: &[(&str, &str)]) -> Value {
     pairs.iter().map(|(key, value)| json!({"key": key, "value": {"stringValue": value}})).collect()
 }
 
-/// A metric with one point, of the minute before `ms`.
+/// A metric with one point, which covers the minute before `ms`.
 fn metric(name: &str, kind: &str, is_delta: bool, ms: i64, mut point: Value) -> Value {
     point["startTimeUnixNano"] = json!(format!("{}000000", ms - MINUTE_MS));
     point["timeUnixNano"] = json!(format!("{ms}000000"));
@@ -140,7 +140,7 @@ fn invalid_input_is_handled_as_in_prometheus_only_with_one_of_its_strategies() {
     let without_value = request("service.namespace", "m", json!({}));
     let empty_exemplar = request("a", "m", json!({"asInt": 1, "exemplars": [{}]}));
 
-    // A query that gives 1, or the error.
+    // Each case expects either a query whose result is 1, or an error with the given text.
     for (settings, body, expected) in [
         ("", in_point("都市"), Ok("m_total{__='p'}")),
         ("", in_resource("都市"), Ok("m_total * on () target_info{__='r'}")),
@@ -179,7 +179,8 @@ fn many_short_lived_processes_with_cumulative_counters_are_reported() {
     let node = Node::start(&["--cores", "0"]);
     let first_ms = now_ms() - MINUTE_MS;
 
-    // Resources are checked in this order.
+    // The node checks resources in this order, so the report for `shop` comes after the other jobs
+    // were checked.
     for (job, processes) in [("deltas", 100), ("restarted", 10), ("shop", 100)] {
         for pid in 0..processes {
             let resource = [("service.name", job), ("process.pid", &pid.to_string())];
@@ -248,7 +249,8 @@ fn only_replicas_that_mix_their_counters_are_reported() {
         export(&node, &[("service.name", "half-promoted"), (attribute, "a")], &[orders]);
     }
 
-    // Resources are checked in this order.
+    // The node checks resources in this order, so the report for `shop` comes after the other jobs
+    // were checked.
     for (job, attribute) in [
         ("deltas", "host.name"),
         ("promoted", "zone"),

@@ -24,7 +24,7 @@ fn days_of_files(node: &Node) -> Vec<i64> {
 
 /// Restarts a node with all its samples in block files.
 fn flush_and_restart(node: &mut Node, args: &[&str]) {
-    // A short commit log would stay.
+    // Writes filler, because a stopping node does not flush a short commit log.
     let filler = Vec::from_iter((0..1000).map(|at| (now_ms() - at, (at as f64).sqrt())));
     node.client().remote_write(&numbered_body("filler", 20, &filler)).expect(200);
     node.terminate();
@@ -54,7 +54,8 @@ impl Twins {
         }
     }
 
-    /// Writes a series on each of some days, with the chance of one in `rarity`.
+    /// Writes the series `n` to both nodes. Each day gets a sample with a chance of one in
+    /// `rarity`.
     fn write(&mut self, n: usize, rarity: i64) {
         let mut samples = Vec::new();
         for day_ms in (0..DAYS).map(|day| self.first_ms + day * DAY_MS) {
@@ -69,7 +70,7 @@ impl Twins {
         assert_eq!(a.status, b.status);
     }
 
-    /// The form of a range of at most `days_max` days.
+    /// The `start` and `end` parameters of a random range of at most `days_max` days.
     fn range(&mut self, days_max: i64) -> String {
         let start_ms = self.first_ms + self.random.below(DAYS * 24) * HOUR_MS;
         let end_ms = start_ms + self.random.below(days_max * 24) * HOUR_MS;
@@ -97,7 +98,8 @@ impl Twins {
                 assert_eq!(get(&self.merging), get(&self.reference), "{path}");
             }
 
-            // A series that has no sample in these blocks does not count against a limit.
+            // Merging must not make a series count against the limit if it has no sample in the
+            // queried blocks.
             let path = format!("/api/v1/query_range?query=count(x)&step=1h&nocache=1&{range}");
             let limit = (1 + self.random.below(SERIES)).to_string();
             let headers =

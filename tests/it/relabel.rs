@@ -58,7 +58,8 @@ fn written(response: &Response, what: &str) -> u64 {
     response.header(&format!("x-prometheus-remote-write-{what}-written")).unwrap().parse().unwrap()
 }
 
-/// Sends the metric `name` with `old="x"`, once for each of `keeps`, in the protocol of that name.
+/// Sends the metric `name` with `old="x"`, once for each value in `keeps` of the label `keep`.
+/// `name` also selects the protocol, such as `v1` or `otlp`.
 fn send_as(client: &mut Client, name: &str, keeps: &[&str], ms: i64) {
     let labels = |keep| [("__name__", name), ("keep", keep), ("old", "x")];
     let lines = |line: &dyn Fn(&str) -> String| keeps.iter().map(|k| line(k)).collect::<String>();
@@ -119,7 +120,8 @@ fn every_protocol_of_http_is_relabeled_once_for_each_series() {
         let ms = now_ms() - 60_000;
         let names = ["v1", "v2", "text", "influx_f", "otlp", "json"];
         for name in names {
-            // Later rounds are read without labels.
+            // After the first round the series are known, so the node skips their labels when it
+            // decodes.
             (0..5).for_each(|round| send_as(&mut client, name, &["no", "yes"], ms + round * 1000));
             send_as(&mut client, name, &["no"], ms + 5000);
             assert_eq!(stored(&mut client, name), [format!("__name__={name} new=x 5")]);

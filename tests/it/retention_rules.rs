@@ -29,7 +29,8 @@ fn apply(node: &mut Node, rules: &str, more: &str) {
     wait_until("the rules are in force", || node.metric(PENDING) == 0.0);
 }
 
-/// Writes four series, each with a sample an hour before each of these days ago.
+/// Writes four series. For each of `days`, they get a sample that is that many days and one hour
+/// old.
 fn write(node: &Node, name: &str, days: &[i64]) {
     let samples = Vec::from_iter(days.iter().map(|day| (now_ms() - day * DAY_MS - HOUR_MS, 1.0)));
     node.client().remote_write(&numbered_body(name, 4, &samples)).expect(200);
@@ -191,7 +192,8 @@ fn raw_samples_stay_until_a_backfill_has_computed_their_windows() {
     assert_eq!(count(&node, "load"), 4 * 4);
     assert_eq!(node.client().value("sum_over_time(load{n='0'}[9d])", now_ms()), "596");
 
-    // The windows between two deletions are recomputed too, although their samples are freed.
+    // Deletions at two times also make the node recompute the windows between them. The raw samples
+    // of those windows are freed, so the windows must keep their values.
     let sum_after_deletions = |node: &Node, offset_ms: i64| {
         for ms in [start_ms + offset_ms, start_ms + offset_ms + 5 * HOUR_MS] {
             node.client().remote_write(&numbered_body("load", 1, &[(ms, 59.0)])).expect(200);
@@ -205,7 +207,8 @@ fn raw_samples_stay_until_a_backfill_has_computed_their_windows() {
     };
     assert_eq!(sum_after_deletions(&node, 5), "596");
 
-    // A longer rule does not bring those samples back, so their windows must stay.
+    // A longer retention does not bring the freed samples back, so their windows must still keep
+    // their values.
     apply(&mut node, &rule.replace("1d", "9d"), &format!("{AT_ONCE}\nretention: 2d"));
     assert_eq!(sum_after_deletions(&node, 5005), "596");
 }

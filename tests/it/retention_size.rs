@@ -7,7 +7,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 const DAY_MS: i64 = 86_400_000;
 const SERIES: usize = 20;
-/// Of a series in a day, which then takes about 150 KiB.
+/// The samples per series and day. A day of all series then takes about 150 KiB.
 const SAMPLES: i64 = 1000;
 const LIMITED: [&str; 4] = ["--io.workers", "2", "--storage.tsdb.retention.size", "2MB"];
 
@@ -78,7 +78,8 @@ fn ten_times_the_limit_with_kills_fails_no_write_and_leaves_no_hole() {
     }
     wait_until_it_fits(&node);
 
-    // The estimate needs two blocks in files, and the newest days may all be in the commit log.
+    // Restarts first, since the estimate of the effective retention needs two blocks in files, and
+    // the newest days may all be in the commit log.
     node.kill();
     node.restart(&LIMITED);
     wait_until("the history is estimated", || {
@@ -86,7 +87,7 @@ fn ten_times_the_limit_with_kills_fails_no_write_and_leaves_no_hole() {
     });
     assert!(node.metric("m3ring_retention_effective_seconds") < 15.0 * 86_400.0);
 
-    // What is deleted stays so, also without the limit.
+    // Deleted days do not come back when the node restarts without the limit.
     node.kill();
     node.restart(&[]);
     assert!((2..15).contains(&kept_days(&node, today - 1)));

@@ -1,6 +1,7 @@
 //! Scraping in real nodes, and what its tests share.
 //!
-//! A target's pages follow from the number of its requests, so a slow machine changes no result.
+//! A target's responses depend on the number of requests that it has had and not on the time, so a
+//! slow machine changes no result.
 
 mod alertmanagers;
 mod beside_prometheus;
@@ -28,7 +29,7 @@ const ARGS: [&str; 4] = ["--io.workers", "2", "--config.file", "prometheus.yml"]
 /// A server for any number of targets.
 struct Exporter {
     addr: SocketAddr,
-    /// The heads of its requests.
+    /// The request line and headers of each request so far.
     requests: Arc<Mutex<Vec<String>>>,
 }
 
@@ -36,7 +37,7 @@ struct Request {
     path: String,
     head: String,
     body: String,
-    /// How many with the same head came before it.
+    /// How many earlier requests had the same request line and headers.
     number: usize,
     stream: TcpStream,
 }
@@ -90,7 +91,8 @@ impl Exporter {
         exporter
     }
 
-    /// A job whose path is its name, with the keys of `more`.
+    /// A scrape job of this server, with the metrics path `/{name}` and the further settings in
+    /// `more`.
     fn job(&self, name: &str, mut more: Json) -> Json {
         more["job_name"] = name.into();
         more["metrics_path"] = format!("/{name}").into();
@@ -203,7 +205,8 @@ fn series_that_end_while_the_node_is_down_get_stale_markers() {
 #[test]
 fn a_removed_target_gets_stale_markers_and_a_removed_job_does_not() {
     let exporter = Exporter::start(|request| request.send_text("a 1\n"));
-    // The longer interval makes these markers due long after any of the removed job.
+    // With the longer interval, this job's stale markers are due long after any markers of the
+    // removed job would be.
     let mut emptied = exporter.job("emptied", json!({ "scrape_interval": "3s" }));
     let node = start(&config(&[emptied.clone(), exporter.job("removed", json!({}))]));
     let client = &mut node.client();

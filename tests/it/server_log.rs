@@ -15,7 +15,8 @@ use std::sync::Arc;
 
 const DROPPED: &str = "m3ring_log_lines_dropped_total";
 
-/// Creates a directory with the file `m3ring.yml`, by which every query is logged.
+/// Creates a directory with the configuration file `m3ring.yml`, which makes the node log every
+/// query.
 fn dir_with_config() -> Arc<TempDir> {
     let dir = TempDir::new("log");
     let config = "coordinator: {middleware: {logging: {threshold: 1ns}}}";
@@ -78,7 +79,8 @@ impl Drop for UnreadNode {
     }
 }
 
-/// The reading and the writing end of a stream that takes no more. journald gives a unit a socket.
+/// The reading and the writing end of a socket whose buffer is full. It is a socket because that is
+/// what journald gives a service as its output.
 fn full_stream(is_blocking: bool) -> (UnixStream, UnixStream) {
     let (reader, mut writer) = UnixStream::pair().unwrap();
     writer.set_nonblocking(true).unwrap();
@@ -141,7 +143,8 @@ fn a_node_serves_and_stops_when_its_log_cannot_be_written() {
     let closed_pipe = OwnedFd::from(std::io::pipe().unwrap().1);
     let full_disk = OwnedFd::from(File::options().write(true).open("/dev/full").unwrap());
 
-    // A file that is already beyond the limit of 1 or 2 GiB, depending on the shell.
+    // A file that already exceeds the `ulimit -f` below, which means 1 or 2 GiB depending on the
+    // shell.
     let dir = TempDir::new("log");
     let too_large = File::options().create(true).append(true).open(dir.path().join("log")).unwrap();
     too_large.set_len(4 << 30).unwrap();

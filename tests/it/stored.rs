@@ -6,7 +6,7 @@
 //! The date does not matter: every request names its time, and the namespaces keep their samples
 //! for ten years.
 //!
-//! Responses are equal if their JSON is, but for the order of series, labels and names.
+//! Two responses are equal if their JSON is equal, ignoring the order of series, labels and names.
 
 mod cluster;
 mod deltas;
@@ -22,10 +22,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::Arc;
 
-/// Differences that a failure shows.
+/// The most differences that a failed test prints.
 const SHOWN_MAX: usize = 5;
-/// The series that is written to cause a flush. Series are found by the block of their samples, so
-/// it may appear in results for times shortly before.
+/// The series that is written to cause a flush. Searches find a series by the block of its samples,
+/// so this one may appear in results for times shortly before it was written.
 const NOISE: &str = "noise_of_this_test";
 
 /// The directories of all commits, by name.
@@ -46,7 +46,7 @@ pub fn json(path: &Path) -> Json {
     serde_json::from_slice(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// The commits that have left the file `name`.
+/// The directories of the commits that contain the file `name`.
 fn commits_with(name: &str) -> Vec<PathBuf> {
     let mut paths = commits();
     paths.retain(|path| path.join(name).is_file());
@@ -80,14 +80,14 @@ pub fn copy(commit: &Path) -> Option<Arc<TempDir>> {
     Some(Arc::new(dir))
 }
 
-/// The part of a response that is compared. Lists of what has no order are sorted.
+/// The part of a response that is compared. Lists whose order has no meaning are sorted.
 fn part(body: &Json) -> Json {
     let data = body.get("data").unwrap_or(body);
     sorted(data.get("result").unwrap_or(data))
 }
 
-/// Samples and buckets are lists within lists and have an order; series, labels and names have
-/// none.
+/// Sorts the lists of series, labels and names in `json`, and removes [`NOISE`]. Lists of lists,
+/// such as samples and buckets, keep their order.
 fn sorted(json: &Json) -> Json {
     let is_noise = |one: &Json| *one == NOISE || one["__name__"] == NOISE;
     match json {
@@ -155,7 +155,8 @@ pub fn differences_from(node: &Node, recorded: &Json) -> Vec<String> {
     let mut client = node.client();
     for one in requests {
         let path = one[0].as_str().expect("a path");
-        // A topic's name is a header of the request, and only paths were recorded.
+        // Only the paths of requests were recorded, so the `topic-name` header is taken from the
+        // recorded response.
         let topic = one[1][1]["topic"]["name"].as_str();
         let headers: Vec<_> = topic.iter().map(|name| ("topic-name", *name)).collect();
         let response = client.send("GET", path, &headers, b"");
@@ -169,13 +170,14 @@ pub fn differences_from(node: &Node, recorded: &Json) -> Vec<String> {
     found
 }
 
-/// Sends new samples until the node has written all that it has to block files, and reads these.
+/// Writes new samples until the node has flushed all earlier samples, and serves them from block
+/// files.
 pub fn flush(node: &Node) {
     let mut random = Random::new("stored");
     let mut client = node.client();
     let flushes = || node.metric("m3ring_flushes_total");
 
-    // Files are read once the flush after theirs has ended.
+    // Queries read a block file only after the next flush has ended, so this takes two flushes.
     let wanted = flushes() + 2.0;
     wait_until("the node flushes", || {
         let now = now_ms();
@@ -191,7 +193,7 @@ pub fn flush(node: &Node) {
 fn data_of_earlier_versions_gives_the_same_results() {
     for commit in commits() {
         let Some(dir) = copy(&commit) else { return };
-        // One core at a time, so that one flush is a flush of everything.
+        // Starts with one core, so that a single flush covers all series.
         let one = flushing("0");
         let mut node = Node::start_in(&dir, &one);
         same_results(&node, &commit, "at the first start, on one core");
@@ -204,7 +206,7 @@ fn data_of_earlier_versions_gives_the_same_results() {
         }
 
         drop(node);
-        // And as it was left, with the number of cores that it had.
+        // Repeats the check on a fresh copy, with the number of cores that wrote the data.
         let Some(dir) = copy(&commit) else { return };
         let mut node = Node::start_in(&dir, &["--cores", "0,1"]);
         same_results(&node, &commit, "at the first start, on two cores");
@@ -239,7 +241,8 @@ fn backups_of_earlier_versions_are_restored_and_continued() {
             let dir = Arc::new(TempDir::new("stored"));
             let data = dir.path().join("data");
 
-            // The new backup is of another host than the stored one, so it has to be named.
+            // The new backup is from another host than the stored backup, so the restore has to
+            // name it.
             let mut new = backup_names(place.path());
             new.retain(|name| !stored.contains(name));
             let new: Vec<_> = new.iter().map(String::as_str).collect();
@@ -305,8 +308,9 @@ fn what_earlier_versions_offered_is_still_there() {
 
         for flag in offered["flags"].as_array().expect("a list").iter().map(|f| f.as_str().unwrap())
         {
-            // No value is given: an unknown flag is reported before a missing value is.
-            // A boolean flag is then on, for which one of tenants needs their label.
+            // The flag gets no value: an unknown flag is reported before a missing value would be.
+            // A boolean flag is then switched on, and one of the tenant flags requires
+            // `--tenants.label`.
             let output = run(&["config", "--tenants.label", "team", flag]);
             let stderr = String::from_utf8_lossy(&output.stderr);
             assert!(

@@ -1,7 +1,8 @@
-//! Long windows on a real node, where summaries stand for whole days (decision 0086).
+//! Long range selectors on a real node, which reads a precomputed summary in place of each whole
+//! day (decision 0086).
 //!
-//! The reference is a range query with short steps. Their edges divide every day, so that it
-//! decodes all samples.
+//! The reference is a range query with short steps. The edges of its ranges fall within every day,
+//! so it can use no summary and decodes all samples.
 
 use crate::blocks::{FLUSH, write_until_flushed};
 use crate::cluster::machines::{TestCluster, prepare};
@@ -94,7 +95,8 @@ fn compare(client: &mut Client, random: &mut Random, today_ms: i64) {
     }
 }
 
-/// Writes the days before yesterday, and returns the start of that day.
+/// Writes [`DAYS`] days of samples that end at 09:00 yesterday. Returns the start of yesterday,
+/// which the tests use as their "today".
 fn write_history(client: &mut Client, random: &mut Random) -> i64 {
     let today_ms = now_ms() / DAY_MS * DAY_MS - DAY_MS;
     let range_ms = (today_ms - DAYS * DAY_MS, today_ms + 9 * HOUR_MS);
@@ -189,7 +191,7 @@ fn a_long_window_reads_only_its_edges_again() {
     node.client().remote_write(&numbered_body("slo_total", 5, &samples)).expect(200);
     write_until_flushed(&node, &[0], 3.0);
 
-    // A compaction makes the next query compute the summaries again.
+    // Retries, because after a compaction the next query has to compute the summaries again.
     let (first, all_bytes) = traced_increase(&node, at_ms);
     wait_until("the query reads little", || {
         let (again, bytes) = traced_increase(&node, at_ms);

@@ -21,7 +21,7 @@ const SENDERS: u64 = 4;
 const SECOND: Duration = Duration::from_secs(1);
 const RECOVERED_WITHIN: Duration = Duration::from_secs(60);
 
-/// Series whose labels have nothing in common.
+/// The shape of a burst of new series, whose label values are all different.
 #[derive(Clone, Copy, Debug)]
 struct Burst {
     cores: usize,
@@ -115,7 +115,7 @@ fn otlp(series: impl Iterator<Item = Vec<(String, String)>>) -> String {
     serde_json::json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [metric]}]}]}).to_string()
 }
 
-/// Repeats a write that is rejected for now, as Prometheus does.
+/// Sends a write, and retries it after a 503 as Prometheus does, until it is accepted.
 async fn accepted(request: &[u8]) {
     let begun = time::now();
     loop {
@@ -152,7 +152,7 @@ async fn metric(prefix: &str) -> u64 {
     lines.map(|line| value(line).expect("a count")).sum()
 }
 
-/// Runs `script`, and checks the node's peak.
+/// Runs `script`, and checks that the node's peak memory stays within the limit.
 fn within_limit(cores: usize, script: impl AsyncFnOnce(&HeapMeter) + 'static) {
     within_limit_with(Config::default(), cores, script);
 }
@@ -205,7 +205,8 @@ fn survive(burst: Burst) {
             assert_eq!(found.json()["data"]["result"][0]["value"][1], "1", "{found}");
         }
 
-        // A dashboard, and a rule on the metric of the burst, which need not fit.
+        // Sends the queries of a dashboard, and that of a rule over the burst's metric. They may be
+        // rejected for lack of memory.
         let texts = ["count_over_time(steady[1h])"; 8].into_iter().chain(["sum(rate(burst[1h]))"]);
         for response in m3_io::join_all(texts.map(query)).await {
             assert!([200, 429].contains(&response.status), "{response}");
@@ -246,14 +247,14 @@ fn a_burst_by_otlp_stays_within_the_limit() {
     survive(Burst { cores: 2, is_otlp: true, ..long });
 }
 
-/// They are far fewer than an ordinary eviction waits for.
+/// The burst fills the memory with far fewer series than an ordinary eviction waits for.
 #[test]
 #[ignore = "system"]
 fn a_few_series_with_long_labels_are_evicted() {
     survive(Burst { labels: 1, value_bytes: 30_000, series_at_once: 10, ..USUAL });
 }
 
-/// The active series do not fit twice, so they cannot be moved.
+/// There is no room for a second copy of the active series, so the eviction cannot copy them.
 #[test]
 #[ignore = "system"]
 fn series_are_evicted_although_the_active_ones_fill_half_of_the_memory() {
@@ -308,7 +309,8 @@ fn a_namespace_that_is_no_longer_written_makes_room_for_another() {
             exchange(post(path, "application/json", namespace.as_bytes())).await.assert_status(200);
         }
 
-        // The last series of the first namespace need two attempts on each core.
+        // The burst is doubled, because each core needs two attempts to evict the last series of
+        // the first namespace.
         let requests = 2 * USUAL.requests * scale();
         let burst = Burst { value_bytes: 1024, series_at_once: 100, requests, ..USUAL };
         let headers = b"M3-Metrics-Type: aggregated\r\nM3-Storage-Policy: 10s:2d\r\n";
@@ -386,7 +388,8 @@ fn a_burst_that_was_downsampled_can_be_deleted() {
     });
 }
 
-/// Serves a series with the number of the scrape, and in the first `count` scrapes ever new ones.
+/// A scrape target. Its series `scrapes` counts the scrapes, and each of the first `count` scrapes
+/// also has a batch of new series.
 async fn export_burst(count: u64) {
     let address = ([127, 0, 0, 1], 9100).into();
     let listener = TcpListener::bind(address, Options::default()).expect("the port is free");
@@ -441,7 +444,8 @@ async fn receive_writes() {
     }
 }
 
-/// The labels of the burst do not fit into memory together, and one window has them all.
+/// The labels of the whole burst do not fit into memory, and all its samples are in one forwarding
+/// window.
 #[test]
 #[ignore = "system"]
 fn a_burst_is_forwarded_and_compared_within_the_limit() {
@@ -460,7 +464,8 @@ fn a_burst_is_forwarded_and_compared_within_the_limit() {
         let sent = burst.requests * burst.series_at_once;
         assert!(metric("m3ring_forwarding_samples_total").await >= sent);
 
-        // Replicas compare these in a catch-up.
+        // Computing the digests, which replicas compare when they catch up, must stay within the
+        // limit too.
         let digests = b"GET /debug/digests HTTP/1.1\r\nHost: localhost\r\n\r\n";
         exchange(digests.to_vec()).await.assert_status(200);
     });

@@ -43,7 +43,7 @@ struct Panel {
     query: &'static str,
     range_s: i64,
     step_s: i64,
-    /// The end of a fixed range. Otherwise it ends now.
+    /// The end of the range if it is fixed. With `None`, the range ends at the current time.
     end_s: Option<i64>,
     headers: Vec<(&'static str, &'static str)>,
 }
@@ -87,7 +87,8 @@ impl Panel {
     }
 }
 
-/// The last digits of a sum depend on the order in which storage returns the series.
+/// Rounds the values of a response to six decimals, because the last digits of a sum depend on the
+/// order in which storage returns the series.
 fn rounded(mut response: Value) -> Value {
     for series in response["data"]["result"].as_array_mut().expect("a matrix") {
         for point in series["values"].as_array_mut().expect("floats") {
@@ -174,7 +175,8 @@ async fn write(client: &mut Client, pod: u64, at_s: i64, is_faulty: bool) {
     client.write(&tenant, &body.body()).await.expect("a response").assert_status(200);
 }
 
-/// Writes a round of samples. Pods come and go, and now and then settled samples change.
+/// Writes a round of samples. Pods come and go, and sometimes old samples change, whose results may
+/// be cached.
 async fn change_data(client: &mut Client, rng: &mut Rng, pods: &mut Vec<u64>, now_s: i64) {
     if rng.chance(60) {
         let pod = rng.below(2 * PODS);
@@ -229,7 +231,8 @@ async fn play(mut client: Client, mut rng: Rng, seed: u64) {
         sleep_until(now_s + ROUND_S / 2).await;
 
         for panel in panels.iter().filter(|_| rng.chance(250)) {
-            // A window may be stored, or a sample expire, between two requests.
+            // A downsampled value may be stored, or a sample may expire, between two requests. So
+            // the cached response must equal the uncached response either before or after it.
             let before = panel.load(&mut client, now_s, "&nocache=1").await;
             let cached = panel.load(&mut client, now_s, "").await;
             if cached != before {

@@ -1,5 +1,5 @@
-//! More cores than the machine of the tests has. The simulated world takes one step at a time, so
-//! this counts work and says nothing of speed (decision 0057).
+//! A node with more cores than the test machine has. The simulator runs one step at a time, so
+//! these tests count work and say nothing about speed (decision 0057).
 
 use crate::{client, metrics};
 use m3_formats::remote_write::WriteRequestWriter;
@@ -17,7 +17,7 @@ const SERIES: u32 = 2_000;
 const ROUNDS: u32 = 4;
 const WARM_ROUNDS: u32 = 1;
 const LONE_ROUNDS: u32 = 8;
-/// From one request to the next, of any sender.
+/// The time between two requests, counting those of all senders.
 const REQUEST_EVERY: Duration = Duration::from_micros(200);
 
 /// Sends some rounds, each at its time or as soon as the one before is acknowledged.
@@ -73,10 +73,10 @@ async fn lone_latency() -> Duration {
 /// What a request costs while all senders write.
 #[derive(Clone, Copy, Debug, Default)]
 struct Work {
-    /// Steps of the scheduler, those of its sender included.
+    /// The steps of the scheduler per request, including the sender's steps.
     steps: u64,
     syncs: f64,
-    /// The latency of a single sender before the others, and right after them.
+    /// The latency of a single sender, measured before all senders write and right after.
     lone: [Duration; 2],
 }
 
@@ -173,7 +173,8 @@ async fn write_pods(client: &mut Client, pods: std::ops::Range<u32>, ms: i64) {
     client.write(&[], &body.body()).await.expect("a response").assert_status(200);
 }
 
-/// The number of samples of one pod in the last hour, and of the cores that were asked for them.
+/// Returns the number of samples of one pod in the last hour, and the number of cores that the
+/// query read from.
 async fn query_pod(client: &mut Client, pod: u32) -> (String, usize) {
     let path = format!("/api/v1/query?trace=1&query=count_over_time(load{{pod=\"{pod}\"}}[1h])");
     let response = client.get(&path).await.expect("a response");
@@ -206,7 +207,8 @@ fn a_query_skips_the_cores_that_have_none_of_its_series() {
         session.run(CORES, |mut client| async move {
             assert_eq!(query_pod(&mut client, 0).await, ("1".to_owned(), CORES));
 
-            // The query has opened the files, whose series are then added to the filters.
+            // The query has opened the block files. The node then adds their series to the filters
+            // by which queries skip cores.
             time::sleep(Duration::from_secs(10)).await;
             for pod in 0..20 {
                 let (count, cores) = query_pod(&mut client, pod).await;

@@ -144,7 +144,7 @@ fn flushes_and_compactions_of_long_labels_stay_near_the_limit() {
         let before = meter.resident_bytes();
         let heap = Measurement::start();
 
-        // More than fit, so flushes, evictions and compactions run at the limit.
+        // Writes more series than fit, so that flushes, evictions and compactions run at the limit.
         for request in 0..100 {
             let mut writer = WriteRequestWriter::default();
             for series in 0..20 {

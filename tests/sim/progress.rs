@@ -1,5 +1,5 @@
-//! One seed of each script of overload and half-broken nodes, which asserts its own bounds. More
-//! are run by `m3-sim --progress --seeds COUNT`.
+//! Runs one seed of each script with overload or a half-broken node. Each script asserts its own
+//! bounds. `m3-sim --progress --seeds COUNT` runs more seeds.
 
 use m3_sim::Event;
 use m3_sim::cluster::{ProgressScenario, run_progress};

@@ -1,4 +1,5 @@
-//! `retentionSize` deletes history last, not by a wrong clock, and not if that frees nothing.
+//! `retentionSize` deletes history only as a last resort, never because of a wrong clock, and not
+//! if deleting frees no space.
 
 use m3_config::SizeLimit;
 use m3_formats::remote_write::WriteRequestWriter;
@@ -14,13 +15,13 @@ use std::time::Duration;
 
 const DAY_MS: i64 = 86_400_000;
 const TODAY: i64 = EPOCH_NS / 1_000_000 / DAY_MS;
-/// Of a series in a day, which then takes about 8 kB.
+/// The samples per series and day, which take about 8 kB.
 const SAMPLES: i64 = 1000;
 const MINUTE: Duration = Duration::from_secs(60);
 const THREE_DAYS: Duration = Duration::from_secs(3 * 86_400);
 const CORES: usize = 2;
 
-/// Runs `inside` with timers that make hours cheap.
+/// Runs `inside` on a node whose timers fire rarely, so that simulating hours is fast.
 fn with_session(seed: u64, inside: impl FnOnce(&mut Session)) {
     Session::with(seed, |session| {
         let settings = session.settings_mut();
@@ -51,7 +52,8 @@ async fn write(client: &mut Client, (name, series): (&str, usize), times_ms: Ran
     time::sleep(Duration::from_secs(6)).await;
 }
 
-/// Writes the days that are so many days ago, the oldest first.
+/// Writes [`SAMPLES`] samples per series for each of the days that are `ages` days ago, the oldest
+/// first.
 async fn write_days(client: &mut Client, series: (&str, usize), ages: Range<i64>) {
     for age in ages.rev() {
         let first_ms = (TODAY - age) * DAY_MS + 1000;
@@ -66,7 +68,8 @@ async fn data(method: &str, path: &str) -> Value {
     if response.status == 204 { Value::Null } else { response.json()["data"].clone() }
 }
 
-/// How many times [`SAMPLES`] the first series of a metric has, until the world began.
+/// The number of days that are stored of the first series of a metric: its samples before the start
+/// of the simulation, divided by [`SAMPLES`].
 async fn days(name: &str) -> i64 {
     let query = format!("count_over_time({name}%7Bn=%220%22%7D[99d])");
     let path = format!("/api/v1/query?query={query}&time={}", EPOCH_NS / 1_000_000_000);
@@ -115,7 +118,7 @@ fn hidden_and_deleted_series_go_before_history() {
                     Some(serde_json::from_value(rules).unwrap());
             }
 
-            // Without the junk it needs no confirmation.
+            // Freeing the junk is enough to meet this limit, so the limit needs no confirmation.
             set_limit(session, 550);
             session.run(CORES, |_| async move {
                 time::sleep(MINUTE).await;
@@ -135,7 +138,8 @@ fn duplicates_are_compacted_before_history_goes() {
             let free_bytes = size("limitBytes").await - size("usedBytes").await;
             assert!((100_000..300_000).contains(&free_bytes), "{free_bytes}");
 
-            // Too few for an ordinary compaction, and too many for the limit.
+            // These duplicates are too few to trigger an ordinary compaction, but they exceed the
+            // limit.
             write_days(&mut client, ("m", 1), 1..31).await;
             time::sleep(MINUTE).await;
             assert_eq!(days("m").await, 30);
@@ -177,7 +181,7 @@ fn a_commit_log_that_waits_for_a_slow_flush_costs_no_history() {
 #[ignore = "system"]
 fn the_limit_holds_after_an_hour_if_a_rewrite_hangs() {
     with_session(3, |session| {
-        // With one core, no file has only junk.
+        // With one core, every file has both metrics, so only a rewrite can free the junk.
         store_slo_and_junk(session, 1, true);
         set_limit(session, 900);
 
@@ -202,7 +206,7 @@ async fn scrape() {
     write(&mut crate::client(7201), ("up", 1), now_ms..now_ms + 1).await;
 }
 
-/// Fills a node beyond its limit with samples that must stay.
+/// Fills a node beyond its size limit with samples that are too new to be deleted.
 fn exceed_with_newest(session: &mut Session) {
     set_limit(session, 150);
     session.run(CORES, |mut client| async move {
@@ -273,7 +277,8 @@ fn a_file_system_that_shrinks_with_each_deletion_costs_one_deletion() {
             let world = session.world().clone();
             let kept = kept.clone();
             session.run(CORES, |_| async move {
-                // As ZFS has it: the size is what the files take, and a constant rest.
+                // Keeps the free space constant, so that the file system shrinks when files are
+                // deleted. ZFS behaves like this while snapshots keep the files.
                 let shrink_for = async |seconds| {
                     for _ in 0..seconds {
                         world.fill_disk(Some(150_000));

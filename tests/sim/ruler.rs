@@ -55,7 +55,7 @@ fn rules_continue_after_a_restart_of_a_standalone_node() {
 
 #[test]
 fn a_pager_gets_each_page_and_each_resolution_once() {
-    // In the last, a node loses its quorum after a suspension in which one core had no target.
+    // In seed 564, a node loses its quorum after a suspension during which one core had no target.
     for seed in [1, 2, 3, 564] {
         let report = run_pages(seed).unwrap_or_else(|failure| panic!("{failure}"));
         assert!(report.count(Event::PageCompared) >= 10, "{report:?}");

@@ -18,7 +18,8 @@ fn acknowledged_is_readable_and_readable_was_sent() {
     }
     println!("seeds {from} to {end}: {total:?}");
 
-    // A simulator in which nothing happens would violate no invariant.
+    // Checks that the seeds did real work, since a run in which nothing happens violates no
+    // invariant.
     if end - from >= SEEDS {
         let samples = [Event::SampleAcked, Event::SampleCompared];
         assert!(samples.iter().all(|event| total.count(*event) > 10_000), "{total:?}");

@@ -1,4 +1,4 @@
-//! Periods that are longer than any run of a node that is killed regularly.
+//! Background work that takes longer than a node stays up, on a node that is killed regularly.
 
 use m3_formats::remote_write::WriteRequestWriter;
 use m3_io::sim::{Crash, EPOCH_NS};
@@ -46,7 +46,8 @@ fn a_scrub_of_half_an_hour_ends_although_the_node_is_killed_every_six_minutes() 
             assert_eq!(files.len(), FILES, "seed {seed}");
             assert!(files.iter().all(|path| session.world().corrupt(path, 100)));
 
-            // Each run saves five minutes.
+            // Each run of six minutes saves five minutes of uptime, so six runs add up to the half
+            // hour.
             for _ in 0..6 {
                 let world = Rc::clone(session.world());
                 session.run_node(1, |_| async move {

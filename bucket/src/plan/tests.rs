@@ -1,4 +1,5 @@
-//! Tests of the planner: when a period is uploaded, by whom, and when files may go.
+//! Tests of the planner: when a period is uploaded, by which replica, and when files may be
+//! removed.
 
 use super::*;
 use m3_metric::Span;
@@ -104,7 +105,8 @@ fn situation(seconds: u64, position: u32) -> Situation {
     }
 }
 
-/// The jobs at `now` of a node whose files have not changed since its start.
+/// The jobs that are planned in the situation `now`, on a node whose files have not changed since
+/// its start.
 fn jobs(inventory: &Inventory, now: &Situation) -> Vec<Job> {
     let mut planner = planner();
     planner.plan(inventory, &Situation { uptime: Duration::ZERO, ..now.clone() });
@@ -194,7 +196,8 @@ fn late_samples_are_merged_when_they_are_an_eighth_of_the_object() {
     }
 }
 
-/// As after `cluster found` has downloaded one object, and the node starts with fewer cores.
+/// Half of the series have an object, and the other half only a tiny local file. That happens when
+/// `cluster found` has downloaded one object, and the node then starts with fewer cores.
 #[test]
 fn series_without_an_object_are_due_however_few_they_are() {
     let mut inventory = replica(&[3], 1);

@@ -1,4 +1,4 @@
-//! The requests of reads, and their memory by the allocator's count.
+//! Tests of reads from the bucket: the requests that they send, and the memory that they allocate.
 
 use super::*;
 use crate::BucketOptions;
@@ -20,7 +20,7 @@ fn near_ranges_are_joined_up_to_a_size() {
     assert_eq!(spans, [(0..10, 2), (far..far + 100, 2), (far + 100..far + 101, 1)]);
 }
 
-/// Serves whole pieces, each filled with its number.
+/// Responds to range requests for whole pieces of an object. Every byte of piece `n` is `n`.
 async fn serve(stream: TcpStream) -> Option<()> {
     loop {
         let mut head = Vec::with_capacity(4096);
@@ -84,7 +84,7 @@ fn concurrent_prefetches_and_sparse_reads_stay_within_their_part_of_the_memory()
             let heap = Measurement::start();
             let results = try_join_all(16, (0..16).map(&read)).await.unwrap();
             assert!(results.iter().all(|result| *result == expected));
-            // The server and hedged requests get as much again.
+            // The factor of 2 allows for the buffers of the test's server and of hedged requests.
             let bytes_max = 2 * Share::BucketResponses.of(MEMORY_LIMIT);
             assert!(heap.usage().peak_bytes <= bytes_max, "{cache_bytes}: {:?}", heap.usage());
         };

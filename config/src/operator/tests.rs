@@ -1,4 +1,4 @@
-//! What the node takes from a file that it cannot follow in full.
+//! Which parts of the Prometheus operator's file the node uses if it cannot support all of them.
 
 use super::*;
 

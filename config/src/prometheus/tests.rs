@@ -157,7 +157,8 @@ const KEYS: [(Outcome, &str); 4] = [
 
 const JOB: &str = "scrape_configs: [{job_name: a}]\n";
 
-/// Loads `file` with `flags`, which lack their dashes. The flag of a setting may be among them.
+/// Loads `file` with `flags`, which are written without their leading dashes. A flag may be one of
+/// Prometheus or one of our settings.
 fn load(flags: &str, file: &str) -> Result<Config, String> {
     let mut sources = Sources { files: vec!["p.yml".into()], ..Sources::default() };
     for flag in flags.split_whitespace() {
@@ -177,7 +178,8 @@ fn load(flags: &str, file: &str) -> Result<Config, String> {
     Config::load(&sources, |_| None, read).map_err(|error| error.to_string())
 }
 
-/// What became of the key or flag `name`, which is all that `config` has besides [`JOB`].
+/// Classifies how the key or flag `name` was handled. `config` must have been loaded from only that
+/// key or flag and [`JOB`].
 fn outcome(name: &str, mut config: Config) -> Outcome {
     let warning = config.unsupported_keys_line().or(config.unfollowed_flags_line());
     if let Some(warning) = warning {

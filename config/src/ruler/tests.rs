@@ -1,4 +1,4 @@
-//! Prometheus' keys for rules load as they are, and mistakes in them name their line.
+//! Prometheus' keys for rules load unchanged, and the error for a mistake in them names its line.
 
 use crate::scrape::{Discovery, DnsKind};
 use crate::{Config, ConfigError, Login, Secret, Sources};

@@ -1,4 +1,4 @@
-//! Jobs and their defaults, mistakes, and Prometheus' flags.
+//! Tests of scrape jobs: their defaults, the errors for mistakes, and Prometheus' flags.
 
 use super::Discovery;
 use crate::prometheus::Flag;

@@ -10,7 +10,8 @@ fn is_avoided(health: &Health, node: &str, now: Monotonic) -> bool {
     health.with_penalty(now, |penalty| penalty.is_some_and(|of| of(node, node) > 0))
 }
 
-/// Has the nodes a, b and so on report these latencies to node a. Returns those that it names.
+/// Reports the write latencies `all_ms` of the nodes a, b and so on to node a. Returns the names of
+/// the nodes for which node a then reports a problem, such as `"bc"`.
 fn report_writes(health: &Health, all_ms: &[u64], now: Monotonic) -> String {
     for (node, ms) in ('a'..).zip(all_ms) {
         let write_latency = Some(Duration::from_millis(*ms));
@@ -50,7 +51,7 @@ fn nodes_that_share_a_busy_disk_do_not_blame_each_other() {
     assert_eq!(report(&[5, 4000, 5], 4), "");
     assert_eq!(report(&[4000, 6000, 4000], 6), "");
 
-    // Then each has the longest waits in turn.
+    // Then the nodes take turns at having the highest latency.
     for second in (8..120).step_by(2) {
         let mut all_ms = [20; 3];
         all_ms[second as usize / 8 % 3] = 400;

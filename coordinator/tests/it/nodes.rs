@@ -1,5 +1,5 @@
-//! Three nodes in one thread. One is killed and started again as its process would be: with another
-//! incarnation, the same data, and links that end.
+//! Three nodes in one thread. A node can be killed and restarted like a process: its connections
+//! end, and it comes back with the same data and a new incarnation number.
 
 use crate::core::{Core, catalog, namespace};
 use m3_cluster::placement::{Instance, Placement, PlacementKind};
@@ -42,7 +42,7 @@ pub(crate) const SHARDS: ShardMap =
     ShardMap { num_shards: LOCAL_SHARDS, core_count: 1, hash_seed: 0 };
 pub(crate) const PLACEMENT_SHARDS: i64 = 24;
 
-/// One node, as long as its process runs.
+/// The parts of a node that end when its process is killed.
 pub(crate) struct Process {
     pub(crate) coordinator: Rc<Coordinator>,
     links: Rc<Links>,
@@ -69,7 +69,7 @@ pub(crate) fn run(test: impl Future<Output = ()>) {
     run_here(Driver::Epoll, test).unwrap();
 }
 
-/// A request that takes a while in the slowest of builds.
+/// Options for a read at `read_level`, with a timeout that suffices in the slowest build.
 pub(crate) fn fetch(read_level: ReadLevel) -> FetchOptions {
     let read_level = Some(read_level);
     FetchOptions { timeout: Duration::from_secs(60), read_level, ..FetchOptions::default() }
@@ -141,7 +141,8 @@ pub(crate) fn topology(shards: i64, replicas: i64) -> Topology {
 }
 
 impl Nodes {
-    /// Starts all nodes, and waits until they know each other. Every shard has so many replicas.
+    /// Starts all nodes with the replication factor `replicas`, and waits until they know each
+    /// other.
     pub(crate) async fn start(replicas: i64) -> Self {
         let topology = topology(PLACEMENT_SHARDS, replicas);
         let mut nodes = Vec::new();
@@ -171,7 +172,7 @@ impl Nodes {
     pub(crate) async fn evict_series(&self, name: &str) {
         let node = &self.node(name).core.node;
         node.flusher.set_old_logs_gone();
-        // Samples leave memory with the flush after their own.
+        // Flushed samples stay in memory until the next flush, so this takes two flushes.
         node.flusher.flush().await.unwrap();
         node.flusher.flush().await.unwrap();
         node.flusher.request_cleanup();
@@ -279,7 +280,7 @@ impl Nodes {
         time::timeout(Duration::from_secs(60), settled).await.expect("the nodes find each other");
     }
 
-    /// Ends the process of a node. The others notice it in their own time.
+    /// Ends the process of a node, without waiting for the other nodes to notice.
     pub(crate) async fn kill(&self, name: &str) {
         let process = self.node(name).process.take().expect("it runs");
         process.links.set_nodes(BTreeMap::new());

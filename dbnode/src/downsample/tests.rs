@@ -21,7 +21,7 @@ const AGGREGATED: NamespaceId = NamespaceId(1);
 const INPUTS: NamespaceId = NamespaceId(2);
 const SHARDS: ShardMap = ShardMap { num_shards: 64, core_count: 1, hash_seed: 0 };
 const MINUTE: i64 = 60 * 1_000_000_000;
-/// The beginning of an hour.
+/// The time at which the tests begin, which is a whole hour.
 const BEGIN: i64 = 1_800_000_000 * 1_000_000_000;
 
 fn namespace(id: NamespaceId, resolution: Option<Span>) -> Namespace {
@@ -44,7 +44,7 @@ fn rules(json: &str) -> Rules {
     serde_json::from_str::<RulesDocument>(json).unwrap().read().unwrap()
 }
 
-/// A name, minutes after the beginning, and a value.
+/// A metric name, the end of a window in minutes after [`BEGIN`], and the window's value.
 type Row = (String, i64, f64);
 
 struct Node {
@@ -52,16 +52,16 @@ struct Node {
     downsampler: Downsampler,
     payload: Payload,
     values: Values,
-    /// The last window that was computed.
+    /// The end of the last window that was computed, in minutes after [`BEGIN`].
     computed: i64,
     /// The time of the newest sample.
     newest_ns: Option<i64>,
 }
 
-/// The values that were stored, by series and ends.
+/// The downsampled values that were stored, by series and by the end of their window.
 type Values = BTreeMap<(NamespaceId, Labels), BTreeMap<i64, f64>>;
 
-/// The job for the windows that end so many minutes after the beginning.
+/// The job for the windows that end from `first` to `last` minutes after [`BEGIN`].
 fn job(first: i64, last: i64) -> WindowJob {
     WindowJob {
         resolution: Span(MINUTE),
@@ -147,7 +147,7 @@ impl Node {
         std::iter::from_fn(|| self.downsampler.forget_idle(now_ns)).flatten().collect()
     }
 
-    /// Writes a sample of the series `name`, so many seconds after the beginning.
+    /// Writes a sample of the series `name`, `second` seconds after [`BEGIN`].
     fn write(&mut self, name: &str, second: i64, value: f64) -> StoreOutcome {
         let mut batch = WriteBatch::default();
         let labels = Labels::from_pairs([("__name__", name), ("a", "b")]).unwrap();
@@ -164,7 +164,7 @@ impl Node {
         written
     }
 
-    /// The values of the windows that end until so many minutes after the beginning.
+    /// Closes the windows that end up to `minutes` after [`BEGIN`], and returns their values.
     fn close(&mut self, minutes: i64) -> Vec<Row> {
         let newest_ns = self.newest_ns.unwrap_or(i64::MIN);
         self.downsampler.close(Span(MINUTE), BEGIN + minutes * MINUTE, newest_ns);
@@ -204,7 +204,7 @@ impl Node {
         out
     }
 
-    /// Makes a pass over the stored series whose ordinals it `serves`.
+    /// Feeds `builder` the stored series that match `matchers` and whose ordinals `serves` accepts.
     fn read(
         &mut self,
         builder: &mut WindowBuilder<'_>,
@@ -216,7 +216,8 @@ impl Node {
         self.read_range(builder, (matchers, range_ns), serves, out);
     }
 
-    /// Ends a job with the counters that have no previous value so far.
+    /// The last pass of a job: reads older samples of the counters that still lack a previous
+    /// value.
     fn read_history(
         &mut self,
         builder: &mut WindowBuilder<'_>,
@@ -256,8 +257,8 @@ impl Node {
         }
     }
 
-    /// The values of windows whose samples have changed, of those that end until so many minutes
-    /// after the beginning; and the windows that have none any more.
+    /// Recomputes the windows whose samples have changed, up to `minutes` after [`BEGIN`]. Returns
+    /// their new values, and the names and ends of the windows that no longer have a value.
     fn recompute(&mut self, minutes: i64) -> (Vec<Row>, Vec<(String, i64)>) {
         let closed_ns = BEGIN + minutes * MINUTE;
         let now_ns = closed_ns + 3600 * MINUTE;
@@ -298,7 +299,7 @@ fn name_of(labels: &[u8]) -> String {
     iter_canonical(labels).find(|(name, _)| *name == "__name__").unwrap().1.to_owned()
 }
 
-/// Names, minutes after the beginning, and values.
+/// The values that go to the aggregated namespace, as rows.
 fn written(values: &WindowValues) -> Vec<Row> {
     let Some(batch) = values.stored.get(&AGGREGATED) else { return Vec::new() };
     let row = |record: &m3_metric::Sample| {
@@ -358,7 +359,7 @@ fn a_late_sample_recomputes_its_window() {
     assert_eq!(node.recompute(1), (vec![row("up", 1, 2.0)], vec![]));
     assert_eq!(node.recompute(1), (vec![], vec![]));
 
-    // The same time with another value, and with none.
+    // Overwrites a sample with another value, and then another sample with NaN, which is no value.
     node.write("up", 50, 5.0);
     assert_eq!(node.recompute(1), (vec![row("up", 1, 5.0)], vec![]));
 
@@ -368,7 +369,7 @@ fn a_late_sample_recomputes_its_window() {
     assert_eq!(node.recompute(1), (vec![], vec![("once".to_owned(), 1)]));
 }
 
-/// Increases of dropped counters, and their running sum.
+/// Rules that drop the raw counters, sum up their increases, and keep a running total of that sum.
 const TOTAL: &str = r#"{"mappingRules":[{"name":"drop","filter":"__name__:count*","drop":true}],
     "rollupRules":[{"name":"total","filter":"__name__:count*","transforms":[
     {"transform":{"type":"Increase"}},
@@ -389,7 +390,8 @@ fn late_samples_are_in_rollups_with_those_that_were_there() {
     }
 
     assert_eq!(node.close(3), [row("all", 1, 3.0)]);
-    // One counter continues while it is not tracked, as if the node had been down.
+    // A series that the downsampler does not track yet gets samples in three closed windows, as if
+    // the node had been down.
     for second in [20, 70, 130] {
         node.write("pod_3", second, 4.0);
     }
@@ -432,7 +434,7 @@ fn running_sums_are_right_from_a_late_sample_to_the_next_window() {
     node.write("count_1", 250, 150.0);
     assert_eq!(node.close(5), [row("total", 5, 151.0)]);
 
-    // It was reset in between, and the other one counted on.
+    // Late samples show that `count_1` was reset in between, and that `count_2` kept rising.
     node.write("count_1", 130, 30.0);
     node.write("count_2", 130, 5.0);
     let (made, _) = node.recompute(5);
@@ -464,7 +466,7 @@ fn running_sums_of_single_series_continue_after_a_restart_and_a_late_sample() {
     node.downsampler = Downsampler::new(SHARDS);
     node.set_rules(&sums);
 
-    // The counter is reset, and counts on.
+    // The counter is reset, and then rises again.
     node.write("count_1", 130, 1.0);
     node.write("count_1", 190, 3.0);
     assert_eq!(most(node.close(4)), [9.0, 11.0]);
@@ -503,7 +505,7 @@ fn windows_that_lost_their_samples_lose_their_values() {
     found.sort();
     assert_eq!((made, found), (vec![], lost.clone()));
 
-    // A node that exited before that finds the same in its dirty-window file.
+    // A node that exited before the recomputation finds the same windows in its dirty-window file.
     node.downsampler.restore_late(&record, BEGIN + 5 * MINUTE);
     let (made, mut found) = node.recompute(3);
     found.sort();
@@ -511,8 +513,8 @@ fn windows_that_lost_their_samples_lose_their_values() {
     assert!(made.contains(&row("most", 3, 999.0)), "{made:?}");
 }
 
-/// The windows that lose their values if the only sample of the second minute is deleted, and
-/// `meanwhile` follows. `before` precedes the deletion.
+/// Deletes the only sample of the second minute, and returns the windows that lose their values.
+/// `before` runs before the deletion, and `meanwhile` between the deletion and the recomputation.
 fn emptied(before: impl Fn(&mut Node), meanwhile: impl Fn(&mut Node)) -> Vec<(String, i64)> {
     let mut node = Node::new(&Rules::default());
     node.write("pod", 70, 1.0);
@@ -670,7 +672,8 @@ fn idle_series_are_forgotten_while_new_ones_keep_coming() {
         node.downsampler.close(Span(MINUTE), BEGIN + minute * MINUTE, i64::MIN);
         while node.downsampler.retire(Span(MINUTE)) {}
         node.sweep(BEGIN + minute * MINUTE);
-        // A series is idle after 70 minutes, and all are checked four times in that time.
+        // A series counts as idle after 70 minutes, and every series is checked four times in that
+        // time.
         let tracked = node.downsampler.stats(BEGIN).series;
         assert!(minute <= 90 || (70..=90).contains(&tracked), "minute {minute}: {tracked}");
     }
@@ -696,7 +699,7 @@ fn windows_reopen_after_the_clock_was_ahead() {
     assert_eq!(node.close(2), [("up".to_owned(), 2, 1.0)]);
     assert_eq!(node.close(60), []);
 
-    // Its window is closed, and then open again.
+    // This sample's window was closed while the clock was ahead, and must be open again.
     node.write("up", 130, 2.0);
     assert_eq!(node.close(2), []);
     assert_eq!(node.close(3), [row("up", 3, 2.0)]);

@@ -32,7 +32,8 @@ pub(crate) struct Core {
     pub(crate) dir: TempDir,
 }
 
-/// A namespace that keeps everything, for samples as they are sent or with a resolution.
+/// A namespace with a retention of 48 hours and no write window. It has raw samples if `resolution`
+/// is `None`, and is aggregated otherwise.
 #[must_use]
 pub(crate) fn namespace(id: u32, resolution: Option<Span>, holds_all: bool) -> Namespace {
     let retention = Span::from_s(48 * 3600);
@@ -43,7 +44,7 @@ pub(crate) fn namespace(id: u32, resolution: Option<Span>, holds_all: bool) -> N
     Namespace { id, name, options, resolution, holds_all, registered: true, has_m3_dialect: true }
 }
 
-/// What all cores of a node have in common about its namespaces.
+/// The catalog of `namespaces`, which all cores of a node share.
 #[must_use]
 pub(crate) fn catalog(namespaces: &[Namespace]) -> Arc<Catalog> {
     let namespaces = namespaces.to_vec();
@@ -110,12 +111,13 @@ impl Core {
         let node = Rc::new(DbNode::new(store, log, Arc::clone(catalog), shared, flushing));
         let writes = Rc::clone(&node);
 
-        // At the end of a test the directory may go first.
+        // Ignores errors of the commit log, since a test may remove the directory before the log
+        // ends.
         spawn(async move { drop(writes.log().run().await) });
         Self { node, dir }
     }
 
-    /// Stores samples of a namespace, which must all be taken.
+    /// Stores samples in a namespace, and asserts that all are accepted.
     pub(crate) async fn write(&self, namespace: NamespaceId, batch: &WriteBatch) {
         let to = Destination::new(namespace, Origin::Direct);
         let counts = self.node.write(to, &batch.samples, &batch.buffer).await.counts;
@@ -137,7 +139,7 @@ impl Core {
         response.await.expect("it responds")
     }
 
-    /// What the core has, for another replica.
+    /// Reads the core's raw series, as another replica would.
     pub(crate) async fn raw(&self, request: ReadRaw) -> RawSeries {
         self.execute(request, None, async |node, pending| node.reads.raw(pending).await)
             .await

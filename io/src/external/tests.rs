@@ -114,7 +114,8 @@ fn a_thread_that_is_not_a_core_gives_up_on_a_call() {
     assert_eq!(run_and_wait(PATIENCE, || 1), Some(1));
 }
 
-/// A link that leads to `/proc` and then to an empty directory looks like a mount point.
+/// Simulates an unmount: a symbolic link to `/proc` looks like a mount point, and is then replaced
+/// by an empty directory.
 #[test]
 fn files_that_were_unmounted_are_not_taken_for_deleted() {
     let dir = m3_testing::TempDir::new("mounts");

@@ -31,7 +31,7 @@ fn a_busy_core_is_alive_without_a_tick_of_its_own() {
             spawn(Arc::clone(&liveness).run(core));
             yield_now().await;
 
-            // Another core counts ticks that have not passed.
+            // Core 1 ticks 100 times at once, which makes core 0 look stuck.
             (0..100).fold(0, |count, _| liveness.tick(CoreId(1), count));
             assert!(liveness.check().is_err());
 

@@ -17,7 +17,7 @@ use crate::testing::{child_command, is_child, options};
 use crate::time::Monotonic;
 use crate::{helper, runtime, signal};
 
-/// Only ends a test that hangs.
+/// A timeout that is far longer than needed. It only ends a test that hangs.
 const PATIENCE: Duration = Duration::from_secs(180);
 const WAIT_FOR_ALL: ExitStep = ExitStep { bytes_kept: usize::MAX, until: PATIENCE };
 
@@ -25,8 +25,9 @@ fn notice(lines: u64) -> String {
     format!("dropped {lines}\n")
 }
 
-/// Each write takes the next of `results`: the most bytes that it accepts, or its error. Further
-/// writes accept everything. All of them wait until the sender of `gate` is dropped.
+/// A scripted destination for the log. Each write takes the next of `results`: the most bytes that
+/// it accepts, or its error. Further writes accept everything. Every write blocks until the sender
+/// of `gate` is dropped.
 struct Sink {
     gate: mpsc::Receiver<()>,
     results: VecDeque<Result<usize, ErrorKind>>,
@@ -63,7 +64,8 @@ impl Rig {
         Self { writer, gate: Some(sender), written }
     }
 
-    /// Logs the numbers below `count`, with four bytes each. The first is stuck in its write.
+    /// Logs the numbers below `count`, as lines of four bytes. The writer thread blocks on the
+    /// first line, so the others queue up.
     fn push_numbers(&self, count: usize) {
         self.writer.push("000\n".to_owned());
         while self.writer.status().blocked_for.is_zero() {
@@ -102,7 +104,8 @@ fn a_sink_that_is_non_blocking_or_takes_parts_loses_nothing() {
 
 #[test]
 fn lines_that_fail_are_reported_on_a_new_line_when_writes_succeed_again() {
-    // The rest of the first line fails, then a notice and the second line.
+    // The sink takes two bytes. Then three writes fail: the rest of the first line, the notice of a
+    // dropped line, and the second line.
     let full = Err(ErrorKind::StorageFull);
     let mut rig = Rig::new(100, &[Ok(2), full, full, full]);
     rig.push_numbers(4);

@@ -92,7 +92,7 @@ fn a_peer_that_leaves_is_noticed() {
         drop(client);
         timeout(Duration::from_secs(180), server.peer_closed()).await.unwrap();
 
-        // Writing to it returns an error and raises no signal.
+        // Writing to the closed connection returns an error, and raises no SIGPIPE.
         let mut result = Ok(());
         for _ in 0..100 {
             result = server.write_all(vec![0; 65536]).await.0;
@@ -177,7 +177,8 @@ fn a_reserved_address_is_shared_by_the_cores_and_by_nobody_else() {
     });
 }
 
-/// A node replays its log for minutes before it listens.
+/// A node reserves its address at once, but may replay its commit log for minutes before it
+/// listens.
 #[test]
 fn a_reserved_address_is_rejected_to_others_before_anyone_listens() {
     let v6 = "[::]:0".parse().unwrap();
@@ -219,7 +220,8 @@ fn one_of_many_concurrent_reservations_succeeds() {
     }
 }
 
-/// The side that closes first keeps the address of the connection for a minute.
+/// The side that closes first keeps the connection in `TIME_WAIT` for a minute. That must not keep
+/// a restarted node from reserving its address.
 #[test]
 fn connections_of_the_last_run_do_not_hold_an_address() {
     for reuse_port in [false, true] {
@@ -287,7 +289,8 @@ fn the_connection_that_is_idle_for_the_longest_time_makes_room() {
         let [(first, a), (second, b), (busy, c)] =
             [connect().await, connect().await, connect().await];
 
-        // It has sent a part of a request, and has no response yet.
+        // The client `busy` has sent a part of a request and has no response yet, so it is not
+        // idle.
         busy.write_all(b"half".to_vec()).await.0.unwrap();
         assert_eq!(c.read(Vec::with_capacity(8)).await.1, b"half");
         [a, b].into_iter().for_each(echo);
@@ -300,7 +303,7 @@ fn the_connection_that_is_idle_for_the_longest_time_makes_room() {
 
         let (_fifth, e) = connect().await;
         let (_sixth, f) = connect().await;
-        // Those that have something to say stay, and the listener can tell that there are too many.
+        // Connections that are not idle stay open, even beyond the limit.
         for half in [&e, &f] {
             assert!(!half.is_peer_closed());
         }
@@ -359,7 +362,8 @@ fn a_busy_peer_does_not_starve_other_tasks() {
         }
 
         stop.set(true);
-        // A single one may be late because the machine was busy. If the core starves them, all are.
+        // Checks the median, since one timer may be late on a busy machine. Starvation would delay
+        // all of them.
         took.sort();
         assert!(took[10] < Duration::from_millis(500), "5 ms timers took {took:?}");
     });
@@ -421,7 +425,7 @@ fn datagrams_that_the_kernel_drops_are_counted() {
         let full = UdpSocket::bind(loopback(), Options::default()).unwrap();
         let sender = UdpSocket::bind(loopback(), Options::default()).unwrap();
         assert_eq!(datagrams_dropped(full.local_addr().port()), 0);
-        // More than any socket may hold, at most 16 MiB with what the kernel adds.
+        // Sends 18 MB. A socket's buffer holds at most 16 MiB, including the kernel's overhead.
         for _ in 0..300 {
             let _ = sender.send_to(vec![0; 60_000], full.local_addr()).await;
         }

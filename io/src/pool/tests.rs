@@ -1,4 +1,4 @@
-//! The pool's permits under callers that give up.
+//! The permits of the pool for blocking calls, when callers stop waiting for their calls.
 
 use std::time::Duration;
 

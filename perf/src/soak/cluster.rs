@@ -1,9 +1,9 @@
 //! The soak test of a cluster: three healthy nodes with every feature on, in real time.
 //!
 //! Their configuration is in `perf/soak`. Senders compare what they read with what they wrote,
-//! dashboards refresh, a Prometheus writes and watches, and after a good half of the time the nodes
-//! are restarted one by one. Whatever a healthy cluster would not do is a failure. Failures are
-//! collected, so that one run shows all of them.
+//! dashboards refresh, and a Prometheus writes to the nodes and monitors them. After 55% of the
+//! time the nodes are restarted one by one. Anything that a healthy cluster would not do is a
+//! failure. Failures are collected, so that one run shows all of them.
 
 mod alerts;
 mod dashboards;
@@ -30,9 +30,9 @@ const RESTART_AFTER: f64 = 0.55;
 const RESTART_PAUSE: Duration = Duration::from_secs(10);
 /// How long after the restart the nodes may still report problems.
 const PROBLEMS_SETTLE_S: f64 = 40.0;
-/// How long after the creation of the cluster, and after the restart, they may still log warnings.
+/// How long the nodes may still log warnings after the cluster is created, and after the restart.
 const LOG_SETTLES_S: f64 = 10.0;
-/// Failures of one kind that are printed.
+/// The most failures of one kind that are printed.
 const SHOWN_MAX: usize = 10;
 const SHOWN_CHARS_MAX: usize = 500;
 
@@ -75,7 +75,7 @@ struct Cluster<'a> {
     /// The Unix times at which the load begins and ends.
     run_s: Range<f64>,
     restart: Mutex<Restart>,
-    /// The number of requests, by which they are spread over the nodes.
+    /// The number of requests so far. It chooses the node for the next request, round-robin.
     requests: AtomicUsize,
     /// How often each kind of failure has occurred.
     failures: Mutex<BTreeMap<&'static str, usize>>,
@@ -174,8 +174,8 @@ impl<'a> Cluster<'a> {
         result.inspect_err(|why| self.fail(kind, why)).ok()
     }
 
-    /// Calls `work` with the number of its turn until the run ends, first after `delay_s`. A turn
-    /// that is late is not made up for.
+    /// Calls `work` with 0, 1, 2 and so on, every `period_s` from `delay_s` after the start of the
+    /// run until its end. Calls that are missed because `work` was slow are not made up for.
     fn repeat(&self, delay_s: f64, period_s: f64, mut work: impl FnMut(usize)) {
         let mut due_s = self.run_s.start + delay_s;
         let mut turn = 0;
@@ -197,7 +197,8 @@ impl<'a> Cluster<'a> {
         during_s.is_some_and(|during_s| (during_s.start..during_s.end + after_s).contains(&time_s))
     }
 
-    /// The node that a load balancer would choose in place of `wanted`.
+    /// The node `wanted`, or the next node while `wanted` is being restarted, as a load balancer
+    /// would choose.
     fn serving(&self, wanted: usize) -> usize {
         let wanted = wanted % self.nodes.len();
         let is_down = self.restart().node == Some(wanted);
@@ -216,7 +217,8 @@ impl<'a> Cluster<'a> {
             }
         };
 
-        // Dashboards use ranges that are shorter than the windows of downsampled data.
+        // Ignores the warning that a range is shorter than the resolution of downsampled data,
+        // which the dashboards' queries cause.
         let warnings = node::items(&response["warnings"]).iter().map(Value::to_string);
         for warning in warnings.filter(|text| !text.contains("resolution larger")) {
             self.fail("a read has a warning", &format!("{warning}: {path}"));

@@ -2,8 +2,8 @@
 
 use crate::report::median;
 
-/// A figure's name, and how much it may grow: by a factor, and then by an amount that hides the
-/// noise of small runs.
+/// A figure's name, and a factor and an amount that limit its growth to `before * factor + amount`.
+/// The amount absorbs the noise of small runs.
 pub(super) struct Figure(pub(super) &'static str, pub(super) f64, pub(super) f64);
 
 /// The values of a list of figures at one time.
@@ -21,9 +21,9 @@ pub(super) fn print_row(title: &str, row: &[f64]) {
     println!("| {title} | {} |", cells.join(" | "));
 }
 
-/// Says which figures have grown too much. A part of the run counts with its median, so that a
-/// spike is no growth. The highest of the `earlier` parts is compared with the lowest of the
-/// `later` ones, so that a figure that rises and falls is none either.
+/// Describes each figure that has grown too much. Each part of the run counts with its median, so
+/// that a spike does not count as growth. The highest of the `earlier` parts is compared with the
+/// lowest of the `later` parts, so that a figure that rises and falls does not count either.
 pub(super) fn growths(figures: &[Figure], earlier: &[&[Row]], later: &[&[Row]]) -> Vec<String> {
     let growth = |(at, Figure(name, factor, amount)): (usize, &Figure)| {
         let level = |rows: &&[Row]| {

@@ -1,6 +1,6 @@
 //! An HTTP/1.1 server for what the nodes of a soak test call: targets, a webhook and a bucket.
 //!
-//! Each connection has a thread. They end with the process.
+//! Each connection has its own thread. The server is never stopped, and ends with the process.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -18,8 +18,8 @@ pub(super) struct Request {
 }
 
 impl Request {
-    /// A parameter of the URL. Of the escapes only that of the slash is decoded, since the keys of
-    /// a bucket need no other.
+    /// A query parameter of the URL. Only `%2F` is decoded, since the keys of a bucket need no
+    /// other escape.
     pub(super) fn parameter(&self, name: &str) -> Option<String> {
         let mut pairs =
             self.query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
@@ -63,7 +63,7 @@ impl Request {
 
 pub(super) struct Response {
     pub(super) status: u16,
-    /// Each with its line end.
+    /// The header lines, each ending in `\r\n`.
     pub(super) headers: String,
     pub(super) body: Vec<u8>,
 }

@@ -51,7 +51,7 @@ impl Node {
         options.sides()?.into_iter().map(node).collect()
     }
 
-    /// The address that many ports after that of the API.
+    /// The node's address with the port `offset` above the API's port.
     pub(super) fn address(&self, offset: u16) -> SocketAddr {
         SocketAddr::new(self.address.ip(), self.address.port() + offset)
     }
@@ -104,7 +104,7 @@ impl Node {
         Ok(log.lines().filter_map(warning).collect())
     }
 
-    /// Each of the `headers` has its line end.
+    /// Sends a GET request. Each line of `headers` must end in `\r\n`.
     pub(super) fn get(&self, path: &str, headers: &str) -> Result<Value, String> {
         send(&self.api, self.api.get_with(path, headers).as_bytes())
             .map_err(|why| format!("{}: {path}: {why}", self.name))
@@ -155,9 +155,10 @@ pub(super) struct Namespace {
     pub(super) retention: &'static str,
     pub(super) block: &'static str,
     pub(super) buffer: &'static str,
-    /// `None` for raw samples.
+    /// The resolution of an aggregated namespace, or `None` for raw samples.
     pub(super) resolution: Option<&'static str>,
-    /// Whether all series are downsampled into it, rather than only those of rules.
+    /// Whether all series are downsampled into the namespace, rather than only those that rules
+    /// select.
     pub(super) takes_all: bool,
 }
 
@@ -213,7 +214,8 @@ pub(super) fn number_of(response: &Value) -> Option<f64> {
     series_of(response).first()?["value"][1].as_str()?.parse().ok()
 }
 
-/// The Unix times and values of a series. What cannot be read is NaN, which equals nothing.
+/// The Unix times and values of a series. A number that cannot be parsed becomes NaN, so that every
+/// comparison with it fails.
 pub(super) fn points_of(series: &Value) -> impl Iterator<Item = (f64, f64)> {
     items(&series["values"]).iter().map(|point| {
         let value = point[1].as_str().and_then(|text| text.parse().ok());

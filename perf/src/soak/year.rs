@@ -1,8 +1,8 @@
 //! The soak test of a year: a standalone node with churn, retention, deletions and a bucket.
 //!
-//! The node's clock and its uptime advance by half a day at a time, so every grace period keeps its
-//! default. The node reads their offset from the file `clock`. Its configuration is in `perf/soak`,
-//! and keeps nothing for more than [`WINDOWS_DAYS`], so all figures must level off.
+//! The node's clock and its uptime advance in steps of half a day, so every grace period can keep
+//! its default. The node reads the offset of both from the file `clock`. Its configuration is in
+//! `perf/soak`, and keeps no data for more than [`WINDOWS_DAYS`], so all figures must level off.
 
 mod storage;
 
@@ -28,10 +28,10 @@ const STEP_PAUSE: Duration = Duration::from_millis(1100);
 /// How long the node may reject a write after a step, or downsampling may take to catch up.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Each day has new pods, each with this many series.
+/// The number of new pods on each day. Each pod has [`POD_SERIES`] series.
 const PODS: usize = 20;
 const POD_SERIES: usize = 10;
-/// The series of a day's user is deleted this many days later.
+/// Each day has a series for a new user, which is deleted this many days later.
 const DELETE_AFTER_DAYS: i64 = 3;
 /// Series that are written all year, with the days for which they are kept.
 const RETENTIONS: [(&str, i64); 3] =
@@ -47,7 +47,8 @@ const WINDOWS: Namespace = Namespace {
 };
 
 const ROW_EVERY_DAYS: i64 = 20;
-/// The last three rows are compared with those of these days, when all retentions have passed.
+/// The rows of these days are the baseline, with which the last three rows are compared. All
+/// retentions have passed by then.
 const LEVEL_DAYS: [i64; 2] = [160, 240];
 const GROWTH_DAYS_MIN: i64 = 300;
 
@@ -143,7 +144,8 @@ impl Year<'_> {
         replace_file(&self.dir.join("clock"), &format!("+{ahead_s}"))
     }
 
-    /// Shortly before a half hour, so that no sample is on the boundary of a window.
+    /// The timestamp of the first sample. It is a minute before a half hour, so that no sample is
+    /// on the boundary of a window.
     const fn first_sample_s(&self) -> i64 {
         (self.start_s / SAMPLE_EVERY_S + 1) * SAMPLE_EVERY_S - 60
     }
@@ -162,14 +164,15 @@ impl Year<'_> {
             }
 
             self.set_clock(ahead_s)?;
-            // A node that sleeps notices the time when it wakes.
+            // Wakes the node, since an idle node notices the new time only when it wakes.
             retry(|| self.node.get("/health", ""))?;
             std::thread::sleep(STEP_PAUSE);
         }
         Ok(())
     }
 
-    /// At this pace downsampling may stay behind, which is no failure as long as it leaves no gap.
+    /// Waits up to [`PATIENCE`] for downsampling to catch up. With so fast a clock it may stay
+    /// behind, which is no failure as long as it leaves no gap.
     fn wait_for_windows(&self) -> Result<(), String> {
         let begun = Instant::now();
         loop {
@@ -232,7 +235,8 @@ impl Year<'_> {
         for (selector, kept_days) in RETENTIONS {
             let response = ask(&format!("count_over_time({selector}[200d])"), RAW)?;
             let found = node::number_of(&response).unwrap_or_default();
-            // The node's clock also runs in real time, and retention follows it with a delay.
+            // The bounds are loose, because the node's clock also advances in real time, and
+            // samples expire with a delay.
             let least = ((day.min(kept_days) * DAY_S - STEP_S) / SAMPLE_EVERY_S - 6) as f64;
             let most = ((kept_days + 2) * DAY_S / SAMPLE_EVERY_S) as f64;
             if !(least..=most).contains(&found) {
@@ -290,7 +294,8 @@ fn samples(day: i64, first_s: i64) -> Samples {
     samples
 }
 
-/// Repeats a request for [`PATIENCE`], since a step of the clock ends every timeout of the node.
+/// Retries a request for up to [`PATIENCE`], since a step of the clock makes all of the node's
+/// timeouts expire.
 fn retry(send: impl Fn() -> Result<Value, String>) -> Result<Value, String> {
     let begun = Instant::now();
     loop {

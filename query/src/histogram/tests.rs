@@ -25,7 +25,7 @@ fn layouts_are_reconciled() {
     assert_eq!(sum(&fine, &coarse), both);
     assert_eq!(sum(&coarse, &fine), both);
 
-    // 3 lies in the bucket up to 4, so the zero bucket grows to there.
+    // The threshold 3 lies within the bucket (2, 4], so the zero bucket of the sum grows to 4.
     let wide = Histogram { zero_threshold: 3.0, zero_count: 1.0, count: 1.0, ..coarse.clone() };
     let wide = Histogram { positive: vec![(5, 1.0)], count: 2.0, ..wide };
     let grown = sum(&exponential(0, &[(1, 1.0), (2, 2.0), (3, 4.0)]), &wide);

@@ -20,7 +20,8 @@ pub(crate) struct Store {
     /// The native histograms of the same series, in time order.
     histograms: BTreeMap<Labels, Vec<(i64, Histogram)>>,
     starts: Starts,
-    /// What all queries together have read, and have handed to other cores.
+    /// The number of series that all queries together have read. The next two fields count the
+    /// summaries read, and the jobs handed to other cores.
     pub(crate) series_read: Cell<u64>,
     pub(crate) summaries_read: Cell<usize>,
     pub(crate) jobs_run: Cell<u64>,
@@ -37,7 +38,7 @@ pub(crate) enum Times {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Mode {
     pub(crate) samples_max: u64,
-    /// As M3's engine does it, not as Prometheus 3.
+    /// Whether range selectors include their start, as in M3's engine and unlike in Prometheus 3.
     pub(crate) closed_windows: bool,
     /// With `promql-delayed-name-removal`.
     pub(crate) delays_names: bool,
@@ -48,7 +49,8 @@ pub(crate) struct Mode {
     /// The least work that is handed to another core.
     pub(crate) cells_per_part: usize,
     pub(crate) counts_samples: bool,
-    /// The length of the times for which summaries stand, where they may.
+    /// The length of time that one summary covers, where the query allows summaries. With `None`,
+    /// no summaries are used.
     pub(crate) summary_ms: Option<i64>,
 }
 
@@ -158,7 +160,8 @@ impl Store {
         }
     }
 
-    /// Like [`Self::query_in`], but an error may be one of the rewrites.
+    /// Like [`Self::query_in`], but does not retry without the query rewrites after an error. So
+    /// the error may be one that only the rewritten query has.
     pub(crate) fn attempt(
         &self,
         text: &str,
@@ -234,7 +237,7 @@ impl Store {
         summary_ms: Option<i64>,
     ) -> Result<Vec<Partial>, QueryError> {
         let Selection { matchers, start_ms, end_ms, .. } = &fragment.selection;
-        // Every other core belongs to another node.
+        // Odd cores act as cores of another node, and get the fragment through its wire encoding.
         let sent = sent(fragment);
         let fragment_of = |core| if core % 2 == 1 { &sent } else { fragment };
         let mut evals: Vec<FragmentEval> =
@@ -281,7 +284,8 @@ impl Store {
     }
 }
 
-/// Replaces the `floats` of each time of `length_ms` by their summary, if the fragment allows it.
+/// Divides `floats` into spans of `length_ms`. Where the fragment allows it, removes the floats of
+/// a span and returns their summary instead.
 fn take_summaries(
     fragment: &Fragment,
     floats: &mut Vec<(i64, f64)>,
@@ -307,14 +311,14 @@ fn take_summaries(
 /// Most memory of a message between nodes.
 const MESSAGE_MEMORY_MAX: usize = 1 << 30;
 
-/// The fragment as another node reads it.
+/// The fragment after encoding and decoding, as another node receives it.
 fn sent(fragment: &Fragment) -> Fragment {
     let mut bytes = Vec::new();
     fragment.encode(&mut bytes);
     Fragment::decode(&bytes, MESSAGE_MEMORY_MAX).unwrap()
 }
 
-/// A partial result of another node as this one decodes it.
+/// A partial result after encoding and decoding, as it arrives from another node.
 fn returned(fragment: &Fragment, partial: &Partial) -> Partial {
     let mut bytes = Vec::new();
     slices::complete(partial.encode(&mut bytes));

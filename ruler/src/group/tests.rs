@@ -1,4 +1,5 @@
-//! A backend with faults around the in-memory one. Turn `n` sees the `n`th value of each series.
+//! A backend that injects faults into the in-memory backend. A *turn* is one evaluation of a group,
+//! and turn `n` sees the `n`th value of each series.
 
 use std::ops::Range;
 use std::task::{Context, Poll, Waker};
@@ -25,9 +26,9 @@ const START_MS: i64 = 30_000_000 * MINUTE;
 #[derive(Default)]
 struct World {
     memory: MemoryBackend,
-    /// Queries that contain this fail.
+    /// Queries that contain this text fail.
     failing: Cell<Option<&'static str>>,
-    /// Queries that contain this take so many milliseconds.
+    /// Queries that contain the text take the given number of milliseconds.
     slow: Cell<Option<(&'static str, i64)>>,
     is_partial: Cell<bool>,
     are_writes_down: Cell<bool>,
@@ -38,9 +39,9 @@ struct World {
     scraping: Option<Scraping>,
     imported_since_ms: Cell<Option<i64>>,
     replaced_until_ms: Option<i64>,
-    /// `q`, `w` and `n` for each query, write and notification.
+    /// A log of the calls: `q` for each query, `w` for each write, and `n` for each notification.
     calls: RefCell<String>,
-    /// The numbers of the queries that have run together.
+    /// The size of each batch of queries that ran together.
     batches: RefCell<Vec<usize>>,
 }
 
@@ -49,7 +50,8 @@ async fn yield_now() {
     std::future::poll_fn(|_| polls.next().unwrap()).await;
 }
 
-/// Drops the future at its `polls`th await. Tells whether it ended before.
+/// Polls `future` at most `polls` times and then drops it, calling `meanwhile` before each poll.
+/// Returns whether the future finished.
 fn interrupt(future: impl Future, polls: usize, meanwhile: impl Fn()) -> bool {
     let mut future = std::pin::pin!(future);
     (0..polls).any(|_| {
@@ -148,7 +150,8 @@ impl World {
         self.memory.load(line, START_MS - Settings::default().query_offset_ms, MINUTE).unwrap();
     }
 
-    /// Evaluates, and returns what was sent: `2+A` if A was firing in turn 2, `3-A` if resolved.
+    /// Evaluates `turns`, and returns the notifications that were sent. For example, `2+A` means
+    /// that alert A was sent as firing in turn 2, and `3-A` that it was sent as resolved in turn 3.
     fn run(&self, group: &GroupState, turns: Range<i64>) -> String {
         let mut sent = Vec::new();
         for turn in turns {
@@ -162,7 +165,7 @@ impl World {
         sent.join(" ")
     }
 
-    /// The values that a query gives right after each turn, or `_`.
+    /// The values that `expr` gives right after each turn, with `_` for an empty result.
     fn values(&self, expr: &str, group: &GroupState, turns: Range<i64>) -> String {
         let values = turns.map(|turn| {
             let value = self.memory.evaluate(expr, at(group, turn) - group.definition().offset_ms);

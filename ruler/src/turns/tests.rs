@@ -63,7 +63,8 @@ impl Group {
         }
     }
 
-    /// A turn that nothing delays, and the action after it.
+    /// Expects a turn at `seconds` that runs without delay, ends with `outcome`, and is followed by
+    /// `then`.
     #[track_caller]
     fn expect_turn(&mut self, seconds: i64, outcome: Outcome, then: Action) {
         self.expect(&[
@@ -110,7 +111,7 @@ fn after_a_pause_a_group_waits_for_the_backlog_and_then_fills_its_gap() {
     group.around.outage = Some(outage);
     group.expect(&[
         (130, Done, CheckBacklog(outage)),
-        // A check that takes a second is repeated after ten.
+        // This check has taken one second, so the next begins ten seconds after it began.
         (131, Checked(false), sleep(S)),
         (132, Done, sleep(S)),
         (140, Done, CheckBacklog(outage)),

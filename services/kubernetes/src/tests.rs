@@ -1,4 +1,4 @@
-//! Responses in pieces, and the labels of each role.
+//! Parsing of API responses that arrive in pieces, and the target labels of each discovery role.
 
 use crate::{Group, Kind, LabelMap, Object, Reader, ResponseError};
 use m3_config::scrape::kubernetes::Attached;

@@ -4,7 +4,8 @@ use m3_testing::Random;
 
 use super::{PAGE_LEN, times, values};
 
-/// Encodes, decodes all and some ranges, and returns the length in bytes.
+/// Encodes `values`, checks that the whole column and some ranges of it decode correctly, and
+/// returns the encoded length in bytes.
 fn values_len(values: &[f64], random: &mut Random) -> usize {
     let bits: Vec<u64> = values.iter().map(|value| value.to_bits()).collect();
     let mut bytes = vec![7];
@@ -22,7 +23,7 @@ fn values_len(values: &[f64], random: &mut Random) -> usize {
     bytes.len() - 1
 }
 
-/// A column of one of many kinds, some values of which may be replaced by odd ones.
+/// Generates a column of a random kind. Some of its values may be replaced by unusual ones.
 fn column(count: usize, random: &mut Random) -> Vec<f64> {
     let kind = random.below(9);
     let digits = random.below(18);
@@ -70,7 +71,8 @@ fn value_columns_round_trip() {
     }
 }
 
-/// Whole pages of memory, except for the first values, and nearly all of them missing.
+/// The values are multiples of 4096, like sizes of memory, except for the first few. A long run of
+/// them is then replaced by NaN.
 #[test]
 fn exceptions_of_both_kinds_round_trip() {
     let mut random = Random::new("exceptions_of_both_kinds_round_trip");
@@ -91,8 +93,9 @@ fn a_stale_marker_costs_some_bytes() {
     let mut last = 0.0;
     let mut values: Vec<f64> = Vec::new();
     for at in 0..480_u32 {
-        // Small and large steps alternate. The predictor is chosen by a sample of the steps, and a
-        // rare sample of similar ones would choose one that is worse for the rest.
+        // Small and large steps alternate. The encoder chooses its predictor from a sample of the
+        // steps. If the sampled steps happened to be similar, it would choose one that is worse for
+        // the rest.
         last += f64::from(at % 2 * 500 + random.below(500_u32));
         values.push(last);
     }
@@ -107,7 +110,7 @@ fn a_stale_marker_costs_some_bytes() {
         assert!(with <= plain + 16, "{plain} {with}");
     }
 
-    // Likewise for a counter that resets.
+    // A counter reset also costs only a few bytes.
     let reset: Vec<f64> =
         values.iter().map(|v| if *v < 100_000.0 { *v } else { v - 1e5 }).collect();
     let with = values_len(&reset, &mut random);

@@ -1,4 +1,4 @@
-//! Runs of samples, beside what was written for each.
+//! Stores the details of samples as runs, and compares them with what was written for each sample.
 
 use super::{DetailRun, DetailRuns, SeriesDetails, assign, runs_of};
 use m3_metric::Details;

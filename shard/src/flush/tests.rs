@@ -34,8 +34,8 @@ const SHARDS: ShardMap = ShardMap { num_shards: 64, core_count: 1, hash_seed: 0 
 /// Samples by series and milliseconds.
 type SampleMap = BTreeMap<Vec<u8>, BTreeMap<i64, u64>>;
 
-/// A start after a clean stop: nothing is in memory.
-/// Blocks have other sizes than before.
+/// Opens the store as after a clean stop, with nothing in memory. Consecutive starts use different
+/// block sizes.
 async fn start(dir: &Path, last_epoch: u32) -> RefCell<CoreStore> {
     let block = Span::from_s([7200, 20_000][last_epoch as usize % 2]);
     let options = StoreOptions { retention: Span::from_s(48 * 3600), block, window: None };
@@ -102,7 +102,7 @@ fn details_of(labels: &[u8], ms: i64) -> Details {
     Details::begun(start_of(labels, ms).unwrap_or_default())
 }
 
-/// What stands for the native histogram `number` in a map of samples.
+/// A [`SampleMap`] represents `histogram(number)` by these bits with `number` in the lower half.
 const HISTOGRAM: u64 = 0x7ffc_4a11 << 32;
 
 fn histogram(number: u64) -> Histogram {
@@ -165,7 +165,8 @@ async fn read_found(
 ) -> SampleMap {
     let by_labels = read_by(store, matchers, range_ns, &found, false).await;
     if with(store, |store| store.moves()) == found.moves {
-        // Twice, since the first time the files remember ordinals.
+        // Reads twice, because the first read makes the files cache ordinals, which the second read
+        // uses.
         for _ in 0..2 {
             assert_eq!(read_by(store, matchers, range_ns, &found, true).await, by_labels);
         }
@@ -264,7 +265,7 @@ async fn check(store: &RefCell<CoreStore>, random: &mut Random, held: &SampleMap
     assert_eq!(read(store, &matchers, (from_ms * 1_000_000, to_ms * 1_000_000)).await, wanted);
 }
 
-/// As the node does it after each flush.
+/// Frees the flushed samples from memory, as the node does after each flush.
 fn free_written(store: &RefCell<CoreStore>, all: bool) {
     with(store, |store| {
         if store.volumes_mut().show_written().is_some() {
@@ -297,7 +298,8 @@ async fn merge(store: &RefCell<CoreStore>, helper: &Helper, random: &mut Random)
     }
 }
 
-/// Deletes a job's samples in some range; `file` is the last one that the core began to write.
+/// Deletes a job's samples in a random range. `epoch` and `number` identify the last volume that
+/// the core began to write.
 async fn delete(
     store: &RefCell<CoreStore>,
     random: &mut Random,
@@ -347,10 +349,11 @@ fn series_are_in_the_order_of_label_tables_however_they_came() {
         for count in [5000, 3, 0, 700] {
             let mut batch = WriteBatch::default();
             for _ in 0..count {
-                // Half are of one metric, which is sorted in several runs.
+                // Half of the series belong to one metric, so many that they are sorted in several
+                // runs.
                 let name = format!("m{}", random.below(40) * random.below(2_usize));
                 let job = random.next().to_string();
-                // A capital letter comes before the metric's name.
+                // The label `Job` sorts before `__name__`, and `job` after it.
                 let pairs = [("__name__", name.as_str()), (random.of(&["Job", "job"]), &job)];
                 let labels = Labels::from_pairs(pairs).unwrap();
                 let series = batch.series(&labels).unwrap();

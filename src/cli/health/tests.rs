@@ -1,4 +1,4 @@
-//! Anything may listen on the port: a node, another server, nothing.
+//! The health check command, when a node, some other server or nothing listens on the port.
 
 use super::{HEAD_BYTES_MAX, HealthError, Healthy, check, local_address, status_line};
 use m3_io::time;

@@ -17,7 +17,7 @@ pub fn run(data: &[u8]) {
     let again = load(&printed)
         .unwrap_or_else(|error| panic!("what is printed can be read: {error}\n{printed}"));
 
-    // Keys without a meaning here appear only in a comment.
+    // Ignored and unsupported keys are printed only in a comment, so they do not load back.
     let mut wanted = Config { ignored_keys: Vec::new(), unsupported_keys: Vec::new(), ..config };
     wanted.prometheus.problems.clear();
     // The secrets of other sites are not printed, and `Debug` hides them too.
@@ -58,7 +58,7 @@ pub(crate) fn check(text: &str, error: &ConfigError) {
     let Location::File { file, line } = location else { panic!("no flag was given: {location}") };
     assert_eq!(file, &PathBuf::from(FILE));
 
-    // A reader may count one more line at the end, and any of YAML's line breaks.
+    // The YAML parser may count any of YAML's line breaks, and one more line at the end.
     let breaks =
         text.chars().filter(|c| matches!(c, '\n' | '\r' | '\u{85}' | '\u{2028}' | '\u{2029}'));
     assert!((1..=breaks.count() as u64 + 2).contains(line), "{words} in {text:?}");

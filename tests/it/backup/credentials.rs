@@ -158,7 +158,8 @@ fn an_instance_gives_its_role_unless_that_is_disabled() {
     assert!(list(&[endpoint]).0.bad().contains("no credentials"));
 }
 
-/// The container's endpoint gives the keys `1`, `2` and so on, and rotates its token each time.
+/// The mock of the container credentials endpoint issues the access keys `1`, `2` and so on, and
+/// requires a new authorization token after each.
 #[test]
 fn credentials_are_renewed_before_they_expire_and_when_they_are_rejected() {
     let (node, _) = stopped(100);
@@ -183,7 +184,8 @@ fn credentials_are_renewed_before_they_expire_and_when_they_are_rejected() {
         bucket.intercept(move |_, request| {
             let is_first = signer(request).starts_with("1 ");
             if is_first && !is_rejected {
-                // Half of the first key's lifetime passes within three requests.
+                // Slows the requests down, so that half of the first key's lifetime passes within
+                // three.
                 std::thread::sleep(Duration::from_millis(700));
             }
             let is_late = is_first && is_rejected && request.is("PUT", "/files/");
@@ -214,7 +216,7 @@ fn a_key_that_is_rotated_in_its_file_is_read_again() {
         bucket.intercept(move |_, request| {
             let is_revoked = signer(request).starts_with("old ") && request.is("PUT", "/files/");
             is_revoked.then(|| {
-                // Only the first of several requests finds the file.
+                // Several requests may get here, and the rename succeeds only for the first.
                 let _ = fs::rename(&next, &rotated);
                 Reply::error(status, code, "")
             })

@@ -22,7 +22,8 @@ pub fn restart(storage: &Storage, node: &mut Node, args: &[&str]) {
     *node = storage.start(&Arc::clone(node.dir()), args);
 }
 
-/// Waits until the requests of a start are over.
+/// Waits until the node has finished the bucket requests that follow its start: the verification of
+/// its objects, and the first garbage collection.
 fn wait_until_active(node: &Node) {
     wait_until("the node has verified its objects", || {
         let status = status(&mut node.client());
@@ -30,7 +31,7 @@ fn wait_until_active(node: &Node) {
     });
 }
 
-/// The sum over the lines of a trace.
+/// The bytes read from the bucket, summed over the lines of a query's trace.
 fn bytes_from_the_bucket(trace: &str) -> u64 {
     let number_before = |(at, _)| trace[..at].rsplit(' ').next().unwrap().parse::<u64>().unwrap();
     trace.match_indices(" bytes from the bucket").map(number_before).sum()
@@ -49,7 +50,7 @@ fn samples_go_to_the_bucket_and_back(storage: &Storage, mut random: Random) {
     let data = node.dir().path().join("data");
     storage.run(&["inspect", "verify", "--data-dir", text(&data)]).good();
 
-    // With another number of cores, an empty cache, and 50 ms for each request.
+    // Restarts with a different number of cores and an empty cache. Each request now takes 50 ms.
     storage.set_delay_ms(50);
     restart(storage, &mut node, &[]);
     wait_until_active(&node);
@@ -80,7 +81,7 @@ fn samples_go_to_the_bucket_and_back(storage: &Storage, mut random: Random) {
     assert!(storage.list("objects").len() > first_objects.len(), "objects are rewritten");
     samples.assert_served(&mut client);
 
-    // The claim of the first run keeps the old objects until it is forgotten.
+    // The claim from before the restart keeps the old objects until `bucket forget` removes it.
     storage.set_delay_ms(0);
     let earlier: Vec<_> = storage.list("claims").into_keys().collect();
     restart(storage, &mut node, &["--blocks.bucket.deleteAfter", "2s"]);

@@ -40,12 +40,12 @@ impl Replicas {
         Some(Self { three, hour_ms: now_ms() / HOUR_MS * HOUR_MS })
     }
 
-    /// The beginning of the block so many hours ago.
+    /// The start of the block that began `hours` before the test's first block.
     const fn block_ms(&self, hours: i64) -> i64 {
         self.hour_ms - hours * HOUR_MS
     }
 
-    /// Writes values that no encoding shortens through node 0.
+    /// Writes values that do not compress, through node 0.
     fn write(&self, name: &str, from_ms: i64) {
         let samples: Vec<_> =
             (from_ms..from_ms + SAMPLES).map(|ms| (ms, (ms as f64).sqrt())).collect();
@@ -53,7 +53,8 @@ impl Replicas {
         wait_until("a write is accepted", || self.three.client(0).remote_write(&body).status < 300);
     }
 
-    /// Writes other series until no log has what was written before.
+    /// Writes filler series until all nodes have flushed twice, so that the earlier samples are in
+    /// no commit log any more.
     fn flush(&self) {
         self.wait_until_equal();
         let flushes = || [0, 1, 2].map(|at| self.metric(at, "m3ring_flushes_total"));
@@ -76,7 +77,7 @@ impl Replicas {
         })
     }
 
-    /// Waits until node 2 has a position in both other journals on its disk.
+    /// Waits until node 2 has saved to disk its catch-up positions in the journals of both peers.
     fn wait_for_positions(&self) {
         let behind =
             |id| self.metric(2, &format!("m3ring_replica_behind_seconds{{peer=\"{id}\"}}"));
@@ -85,11 +86,13 @@ impl Replicas {
         let before = saved();
         self.write("filler", self.block_ms(40));
         wait_until("it has saved that", || saved() != before);
-        // No write waits for the third replica, and the saved position may be an earlier one.
+        // A write is acknowledged before the third replica has it, and the saved position may be
+        // from before the write.
         self.wait_until_equal();
     }
 
-    /// The samples of `kept` that a majority has; `None` if the query is rejected or warns.
+    /// Counts the samples of `kept` with a majority read through node `at`. Returns `None` if the
+    /// query is rejected or has a warning.
     fn count(&self, at: usize) -> Option<f64> {
         let path = "/api/v1/query?query=sum(count_over_time(kept[24h]))";
         let level = [("M3-Read-Consistency-Level", "majority")];
@@ -103,7 +106,7 @@ impl Replicas {
         self.three.specs[at].dir.path().join("data")
     }
 
-    /// The files of a node in `dir` whose names have `part`.
+    /// The files in the directory `dir` of node `at` whose names contain `part`.
     fn files(&self, at: usize, dir: &str, part: &str) -> Vec<PathBuf> {
         let entries = fs::read_dir(self.data(at).join(dir)).unwrap().map(Result::unwrap);
         let named = entries.filter(|entry| entry.file_name().to_string_lossy().contains(part));
@@ -140,7 +143,7 @@ fn a_node_that_was_down_gets_what_it_missed_and_no_more() {
         replicas.write("kept", from_ms);
     }
 
-    // Who took the writes is gone.
+    // Kills the node that coordinated the writes. Node 2 must catch up without it.
     replicas.three.kill(0);
     replicas.three.revive(2);
     wait_until("it has caught up", || {
@@ -155,7 +158,7 @@ fn a_node_that_was_down_gets_what_it_missed_and_no_more() {
 fn a_bootstrap_needs_the_samples_of_all_other_replicas() {
     let Some(mut replicas) = Replicas::start("{enabled: false}") else { return };
     for (hours, lost) in [(1, ""), (2, "commitlog")] {
-        // Only nodes 0 and 1 have it; then one is down and the other loses it.
+        // Only nodes 0 and 1 get the write. Then node 0 is down, and node 1 loses its copy.
         replicas.three.kill(2);
         replicas.write("kept", replicas.block_ms(hours));
         replicas.three.kill(0);
@@ -178,7 +181,7 @@ fn a_bootstrap_needs_the_samples_of_all_other_replicas() {
     }
 }
 
-/// Files are corrupted first on one replica, then different ones on each.
+/// First corrupts some blocks on one replica, and then different blocks on each replica.
 #[test]
 #[ignore = "system"]
 fn corrupt_files_are_repaired_and_no_result_is_wrong() {
@@ -221,7 +224,7 @@ fn corrupt_files_are_repaired_and_no_result_is_wrong() {
         }
     }
 
-    // What nobody has any more is not passed over in silence.
+    // If a block is corrupt on all replicas, responses must warn of the loss.
     replicas.flush();
     (0..3).for_each(|at| replicas.three.kill(at));
     (0..3).for_each(|at| replicas.corrupt(at, 1..2, &mut random));
@@ -236,7 +239,8 @@ fn corrupt_files_are_repaired_and_no_result_is_wrong() {
     });
 }
 
-/// The node gets no sign that files are missing.
+/// The test removes block files together with the node's register of them, so only repair can
+/// notice that they are missing.
 #[test]
 #[ignore = "system"]
 fn a_sweep_finds_what_was_removed_by_hand() {
@@ -245,7 +249,7 @@ fn a_sweep_finds_what_was_removed_by_hand() {
     replicas.flush();
     replicas.wait_for_positions();
 
-    // The nodes keep sums of the block now, which this outdates.
+    // The nodes have cached the digests of this block by now, and the write makes them outdated.
     replicas.write("kept", replicas.block_ms(3) + 500);
     replicas.flush();
     replicas.wait_for_positions();
@@ -282,7 +286,8 @@ fn a_deletion_makes_repair_read_only_the_blocks_with_a_match() {
         let path = format!("/api/v1/admin/tsdb/delete_series?match[]={name}");
         replicas.three.client(2).send("POST", &path, &[], b"").expect(204);
     };
-    // Only files that have been read since the start are listed with their series.
+    // The status lists a file's series only if the node has read the file since its start, which
+    // shows the blocks that repair has read.
     let read_blocks = |replicas: &Replicas| -> Vec<i64> {
         sweep(replicas);
         let listed = replicas.three.client(2).get("/api/v1/status/tsdb/blocks").json();
@@ -332,7 +337,7 @@ fn replicas_with_different_periods_agree_and_one_that_lost_its_disk_copies_their
     });
     assert_eq!(hours_max(&replicas, 2), Some(1));
 
-    // A late file lies within a period.
+    // A late write creates a block file within the time range of a merged period.
     replicas.write("kept", replicas.block_ms(15) + 1000);
     replicas.flush();
     let before = replicas.wait_until_equal();

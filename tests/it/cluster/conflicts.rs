@@ -22,8 +22,8 @@ pub fn write<const N: usize>(
     wait_until("the write is accepted", || cluster.client(at).remote_write(&body).status < 300);
 }
 
-/// The mean over all series of a metric, in the first response that the node gives at this level.
-/// Those without a sample count as zero.
+/// The mean over all series of a metric, from the first successful query of node `at` at the
+/// consistency `level`. Series without a sample count as zero.
 pub fn mean<const N: usize>(
     cluster: &TestCluster<N>,
     at: usize,
@@ -41,7 +41,8 @@ pub fn mean<const N: usize>(
     response["data"]["result"][0]["value"][1].as_str().unwrap().parse().unwrap()
 }
 
-/// A selector for all series of a metric that is not known to be small, so that all nodes read it.
+/// A selector for all series of a metric. It differs on each call, so that the node does not know
+/// it to be small, and divides the query among all nodes.
 fn new_selector(name: &str) -> String {
     format!("{name}{{n!='{}'}}", now_ms())
 }
@@ -50,7 +51,7 @@ fn admin(three: &TestCluster, at: usize, route: &str) -> Response {
     three.client(at).send("POST", &format!("/api/v1/admin/tsdb/{route}"), &[], b"")
 }
 
-/// The metric names, in the first response that the node gives from a majority.
+/// The metric names, from the first successful majority read through node `at`.
 fn names(three: &TestCluster, at: usize) -> Json {
     let level = [("M3-Read-Consistency-Level", "majority")];
     until("the level is met", PATIENCE, || {
@@ -59,7 +60,7 @@ fn names(three: &TestCluster, at: usize) -> Json {
     })
 }
 
-/// Waits until two nodes have the same samples with the same stamps.
+/// Waits until two nodes have the same samples, with the same write stamps.
 fn until_equal(three: &TestCluster, [one, other]: [usize; 2]) {
     wait_until("the replicas are equal", || three.digests(one) == three.digests(other));
 }
@@ -68,7 +69,8 @@ fn until_equal(three: &TestCluster, [one, other]: [usize; 2]) {
 #[ignore = "system"]
 fn a_correction_that_a_node_missed_counts_everywhere() {
     let Some(mut three) = TestCluster::start(3) else { return };
-    // Ahead of the clock, so that it is punctual however slow the machine is.
+    // `soon` is ahead of the clock, so that its samples do not count as late however slow the
+    // machine is.
     let then = now_ms() - 300_000;
     let soon = now_ms() + 60_000;
     write(&three, 2, "late", then, 7.0);
@@ -77,7 +79,7 @@ fn a_correction_that_a_node_missed_counts_everywhere() {
     write(&three, 1, "late", then, 2.0);
     write(&three, 1, "punctual", soon, 2.0);
 
-    // The only stamps that are left come from a log.
+    // Restarts node 1, so that the write stamps of the corrections must come from its commit log.
     three.kill(0);
     three.kill(1);
     three.revive(1);
@@ -98,7 +100,8 @@ fn the_last_write_wins_as_on_a_standalone_node() {
     let Some(three) = TestCluster::start(3) else { return };
     let stale = f64::from_bits(0x7ff0_0000_0000_0002);
 
-    // Ahead of the clock it is punctual however slow the machine is; the other is late.
+    // The first timestamp is ahead of the clock, so that its samples do not count as late however
+    // slow the machine is.
     for (name, time_ms) in [("punctual", now_ms() + 60_000), ("late", now_ms() - 300_000)] {
         for (at, value) in [5.0, 3.0, -1.0, 2.0, stale, 4.0].into_iter().enumerate() {
             write(&three, at % 3, name, time_ms, value);
@@ -146,7 +149,7 @@ fn what_is_deleted_while_a_node_is_down_does_not_come_back() {
     three.revive(1);
     three.revive(2);
 
-    // The first search that meets its level comes before the node polls for deletions.
+    // This search succeeds before node 2 has polled for the deletions that it missed.
     assert_eq!(names(&three, 2), json!(["again", "kept"]));
 
     for at in [1, 2] {
@@ -202,8 +205,7 @@ fn a_replica_that_has_missed_deletions_does_not_list_the_series_in_its_files() {
     assert_eq!(names(&three, 2), json!(["again", "kept"]));
 }
 
-/// Of the two peers that the node bootstraps from, one has the samples and the other their
-/// deletion.
+/// The node bootstraps from two peers. One peer has the samples, and the other has their deletion.
 #[test]
 #[ignore = "system"]
 fn a_bootstrap_includes_the_deletions() {
@@ -266,7 +268,8 @@ fn series_beyond_the_limit_reach_no_replica_and_digest_reads_go_on() {
     write(&three, 0, "first", now, 7.0);
     until_equal(&three, [0, 1]);
 
-    // The coordinator has no limit itself. Each node is asked for series that it does not know.
+    // The first coordinator, node 2, has no limit itself. Then the nodes with a limit coordinate
+    // the same new series.
     for at in [2, 0, 1] {
         let body = numbered_body("second", SERIES as usize, &[(now, 4.0)]);
         let rejected = three.client(at).remote_write(&body).expect(429).text();
@@ -274,7 +277,7 @@ fn series_beyond_the_limit_reach_no_replica_and_digest_reads_go_on() {
         write(&three, at, "first", now + 1, 7.0);
         until_equal(&three, [0, 1]);
     }
-    // Only one core of the third node gets a share of this.
+    // Of this request, only one of node 2's two cores gets a sample to store.
     let mut many = vec![[("__name__", "first"), ("n", "0")]];
     many.extend(
         ["a", "b", "c", "d", "e", "f", "g", "h"].map(|n| [("__name__", "third"), ("n", n)]),

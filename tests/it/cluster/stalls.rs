@@ -1,4 +1,4 @@
-//! A node that stands still while its connections stay open holds up no read.
+//! A node that is stopped with SIGSTOP, so that its connections stay open, delays no read.
 
 use super::machines::TestCluster;
 use super::write_and_find;
@@ -10,8 +10,9 @@ fn query(text: &str) -> String {
     format!("/api/v1/query?query={}&time={}", escape(text), now_ms() / 1000 + 1)
 }
 
-/// The data of node a's response while another node stands still, by a hedge and not because that
-/// counted as down. `path` is called before each attempt.
+/// Reads through node 0 while the node `stalled` is stopped, and returns the response's `data`.
+/// Retries until a hedged request has served the read, rather than the stopped node counting as
+/// down. `path` is called before each attempt.
 fn hedged(
     three: &TestCluster,
     stalled: usize,
@@ -38,7 +39,8 @@ fn hedged(
 fn reads_are_hedged_around_a_stalled_node() {
     let Some(three) = TestCluster::start(3) else { return };
     write_and_find([0, 1, 2].map(|at| three.client(at)));
-    // A selector that is new is read from all nodes.
+    // Each query gets a selector that the node has not seen before, so that it is divided among all
+    // nodes.
     let new = |text: &str| query(&text.replace("found", &format!("found{{n!='{}'}}", now_ms())));
     let both = hedged(&three, 2, || new("sum(found)+count(found)"), &[]);
     assert_eq!(both["result"][0]["value"][1], "375", "each series counts once");

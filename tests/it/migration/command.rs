@@ -11,7 +11,7 @@ use serde_json::{Value as Json, json};
 use std::process::Stdio;
 use std::time::Duration;
 
-/// Saves the series `name{n="0"}`, `name{n="1"}` and so on as the JSON lines `name`.
+/// Saves the series `name{n="0"}`, `name{n="1"}` and so on as JSON lines, in a file called `name`.
 fn save(node: &Node, name: &str, series: usize, samples: &[(i64, f64)]) {
     let (times, values): (Vec<_>, Vec<_>) = samples.iter().copied().unzip();
     let rest = format!("\"values\":{},\"timestamps\":{}}}\n", json!(values), json!(times));
@@ -137,7 +137,8 @@ fn a_year_that_is_imported_twice_compacts_to_the_size_of_one_that_was_written_li
         client.remote_write(&numbered_body("a", SERIES, hours)).expect(200);
     }
 
-    // One series after the other, so that every flush has a part of every block.
+    // The file has one series after the other, so every flush of the import writes a part of every
+    // block.
     save(&imported, "a", SERIES, &samples);
     for _ in 0..2 {
         assert_eq!(run(&imported, &["import", "jsonl", "a"]).0, Some(0));
@@ -148,7 +149,8 @@ fn a_year_that_is_imported_twice_compacts_to_the_size_of_one_that_was_written_li
         write_until_flushed(node, &[0], 3.0);
     }
 
-    // A year touches at most 28 periods of 14 days, and the days of the last one may stay single.
+    // A year touches at most 28 periods of 14 days, and the last period may still have a file for
+    // each day.
     for node in [&live, &imported] {
         wait_until("the days are merged into periods", || files_before(node, end_ms).0 <= 28 + 14);
     }

@@ -10,7 +10,8 @@ use m3_metric::value::Series;
 use m3_migration::{BlockWriter, Sink};
 use std::fs;
 
-/// At most other times Debian's Prometheus cannot encode a histogram that began again.
+/// The time from which the test's samples are generated. It is fixed, because with most other times
+/// Debian's Prometheus cannot encode a histogram after its counter reset.
 const NOW: i64 = 1_767_231_330_000;
 const OPTIONS: [&str; 3] = [
     "--web.enable-remote-write-receiver",
@@ -18,7 +19,8 @@ const OPTIONS: [&str; 3] = [
     "--enable-feature=native-histograms",
 ];
 
-/// Every sample. Debian's Prometheus forgets in the middle of a series that it is a gauge.
+/// Reads every sample, without the histograms' reset hints. Debian's Prometheus loses the gauge
+/// hint in the middle of a series.
 fn samples(client: &mut Client) -> Vec<Vec<Series>> {
     without_hints(read(client, &[query(".+", NOW)]).0)
 }
@@ -39,7 +41,8 @@ fn blocks_of_a_real_prometheus_are_imported_without_what_was_deleted() {
     assert_eq!(code, Some(0), "{text}");
     assert_same(&samples(&mut of_wal.client()), &samples(&mut first.client), "samples of the WAL");
 
-    // Only a deletion from a block leaves tombstones there, so a second server gets the snapshot.
+    // Prometheus writes a block's tombstones only when it deletes from an existing block. So a
+    // second Prometheus is started on a snapshot of the first, and deletes there.
     let snapshot = first.client.post_form("/api/v1/admin/tsdb/snapshot", &[]).expect(200).json();
     let snapshot = data.join("snapshots").join(snapshot["data"]["name"].as_str().unwrap());
     let dir = TempDir::new("prometheus");

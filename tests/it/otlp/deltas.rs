@@ -8,7 +8,7 @@ use crate::harness::{Client, HOUR_MS, MINUTE_MS, Node, assert_contains, now_ms, 
 use crate::sites::Site;
 use serde_json::{Value, json};
 
-/// A whole hour, after which tests have five hours for their points.
+/// A whole hour at least six hours ago, so that tests can write five hours of points after it.
 fn past_hour_ms() -> i64 {
     now_ms() / HOUR_MS * HOUR_MS - 6 * HOUR_MS
 }
@@ -28,7 +28,8 @@ fn counter(name: &str, is_delta: bool, points: &[Value]) -> Value {
     json!({"name": name, "sum": sum})
 }
 
-/// The deltas of consecutive intervals. One without events has no point.
+/// A delta counter with one point for each of `counts`, in consecutive intervals from `begin_ms`
+/// on. An interval whose count is zero has no point.
 fn deltas(name: &str, (begin_ms, interval_ms): (i64, i64), counts: &[i64]) -> Value {
     let starts_ms = (0..).map(|number| begin_ms + number * interval_ms);
     let each = starts_ms.zip(counts).filter(|(_, count)| **count > 0);
@@ -79,7 +80,8 @@ fn only_an_equal_export_is_a_retry() {
         let micrometer = [("User-Agent", "Micrometer-OTLP-Exporter-Java/1.15.0")];
         send_with(&mut client, &micrometer, &[resource(&[], &[deltas("equal", minute, &[30])])]);
 
-        // The count connector has the times of its logs, which are whole seconds or finer.
+        // The Collector's count connector uses the timestamps of the logs that it counts, which may
+        // be whole seconds or finer.
         let second_ms = minute.0 + 1000;
         for (name, count, time_ms) in [("coarse", 30, second_ms), ("fine", 60, second_ms + 7)] {
             let logs = counter(name, true, &[point((second_ms, time_ms), count)]);
@@ -165,7 +167,7 @@ fn a_point_that_is_on_its_way_does_not_lower_the_rate() {
     assert_eq!(client.number("rate(late_total[5m])", now), 1.0);
     assert_eq!(client.value("increase(late_total[1m]) == 0", now), Value::Null);
 
-    // One of two replicas that stamp whole minutes has sent the last one.
+    // Two replicas export at whole minutes, and only one of them has sent the last minute yet.
     let end_ms = (now + 20_000) / MINUTE_MS * MINUTE_MS;
     let minutes = (end_ms - 10 * MINUTE_MS, MINUTE_MS);
     send(&mut client, &[deltas("aligned", minutes, &[60; 10])]);
@@ -173,7 +175,7 @@ fn a_point_that_is_on_its_way_does_not_lower_the_rate() {
     assert_eq!(client.number("rate(aligned_total[5m])", end_ms), 2.0);
 }
 
-/// Points with their starts and ends in seconds after `begin_ms`.
+/// A delta counter with the points `(start, end, count)`. Times are in seconds after `begin_ms`.
 fn points(name: &str, begin_ms: i64, all: impl IntoIterator<Item = (i64, i64, i64)>) -> Value {
     let ms = |seconds: i64| begin_ms + seconds * 1000;
     let each = all.into_iter().map(|(start, end, count)| point((ms(start), ms(end)), count));
@@ -186,9 +188,9 @@ fn an_irregular_interval_is_not_taken_for_the_period_of_exports() {
     let mut client = node.client();
     let begin_ms = past_hour_ms() + 7000;
     let metrics = [
-        // The spanmetrics connector begins a point at the one before.
+        // The spanmetrics connector starts each point at the end of the previous point.
         points("spans", begin_ms, [(0, 60, 1), (60, 1260, 600), (1260, 9060, 600)]),
-        // Node.js begins one at its first event.
+        // Node.js starts each point at the first event that it counts.
         points("node", begin_ms, (1..9).map(|n| (120 * n - 7, 120 * n, 60))),
         points("flushed", begin_ms, [(0, 60, 60), (60, 80, 20), (80, 120, 40), (120, 180, 60)]),
         points("slow", begin_ms, (0..5).map(|n| (600 * n, 600 * n + 600, 600))),
@@ -295,7 +297,7 @@ fn deltas_take_little_more_space_than_cumulative_samples() {
     let times_ms = Vec::from_iter(jitter.map(|ms| begin_ms + ms));
     let counts = Vec::from_iter((0..200 * MINUTES).map(|_| random.below(21_i64)));
 
-    // A process exports all its series each minute. A history is sent series by series.
+    // A live process exports all its series once a minute. A history is sent one series at a time.
     for is_history in [false, true] {
         let [delta_bytes, cumulative_bytes] = [true, false].map(|is_delta| {
             let mut node = Node::start(&["--cores", "0"]);
@@ -393,7 +395,7 @@ fn replicas_of_an_up_down_counter_and_summaries_that_count_intervals_are_reporte
     assert!(!problems.contains("alone"), "{problems}");
 }
 
-/// The problems of a node, as soon as one has these words.
+/// Waits until a problem in the node's status contains `words`, and returns all problems.
 fn problems_of(site: &Site, words: &str) -> String {
     let mut problems = String::new();
     crate::harness::wait_until(words, || {

@@ -244,7 +244,7 @@ fn a_failing_rule_keeps_its_alerts_and_is_an_alert_itself() {
     }
 }
 
-/// Fires until [`make_failing`].
+/// An alert expression that fires at first, and fails to evaluate after [`make_failing`].
 const FAILS_LATER: &str = "sum(vector(1) + on () last_over_time(twice[1h])) or vector(1)";
 
 fn make_failing(node: &Node) {
@@ -284,7 +284,7 @@ fn an_alert_that_relabeling_makes_equal_is_kept_by_a_failing_rule_but_not_by_a_r
     node.restart(&args);
     firing(&mut node.client(), "A");
     set(&node, 0.0);
-    // The alert of the removed group's failure is left to expire.
+    // `M3ringRuleFailing` of the removed group is not resolved. It stays until it expires.
     alertmanager.wait_for(&["Ended", "M3ringRuleFailing"]);
 }
 

@@ -6,7 +6,8 @@ use serde_json::{Value as Json, json};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
-/// Accepts alerts at any path, and lists itself at `/list`.
+/// Starts a server that accepts alerts at any path. At `/list` it serves HTTP service discovery
+/// with its own address, and fails from the third request on.
 fn start_server() -> Exporter {
     Exporter::start(|request| {
         let list = json!([{ "targets": [request.stream.local_addr().unwrap().to_string()] }]);

@@ -1,4 +1,5 @@
-//! A node that is started as a Prometheus was: its addresses, paths and links, and what it ignores.
+//! A node that is started with a Prometheus command line: its addresses, paths and links, and the
+//! flags that it ignores.
 
 use super::{ARGS, Exporter, config, data, wait_for, write};
 use crate::harness::{Client, Node, TempDir, assert_contains, now_ms, program, wait_until};
@@ -33,9 +34,11 @@ fn problems(node: &Node) -> String {
 
 #[test]
 fn everything_is_served_below_the_path_of_the_external_url_and_at_the_root() {
-    // The first is a prefix of some endpoints anyway, and the second is an endpoint.
+    // `/prometheus` already begins the paths of some endpoints, and `/metrics` is itself an
+    // endpoint.
     for prefix in ["/prometheus", "/metrics", "/eu/prom"] {
-        // Only a request that is known to be an import may exceed the limit.
+        // Only imports may exceed the body limit, so the large body shows that the prefixed path is
+        // recognized as an import.
         let file = json!({ "http": { "bodyBytesMax": 1024 } });
         let line =
             json!({ "metric": { "__name__": "a" }, "values": [7], "timestamps": [now_ms()] });

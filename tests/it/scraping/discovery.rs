@@ -66,7 +66,7 @@ fn files_that_hang_stop_nothing_else_and_are_read_once_they_are_replaced() {
     wait_for(client, "a{job='j0'}");
     wait_until("the problem is reported", || node.metric("m3ring_problems{topic=\"host\"}") == 1.0);
 
-    // The calls that have opened the pipes never return.
+    // Replaces the pipes by files. The node's calls that are opening the pipes still never return.
     for number in 1..=10 {
         std::fs::write(dir.join("new"), &list).unwrap();
         std::fs::rename(dir.join("new"), dir.join(format!("t{number}.json"))).unwrap();

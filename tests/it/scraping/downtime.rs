@@ -35,7 +35,8 @@ impl Surroundings {
             for alert in serde_json::from_str::<Vec<Json>>(&request.body).unwrap_or_default() {
                 let time =
                     |key: &str| m3_formats::time::parse_rfc3339(alert[key].as_str().unwrap());
-                // A firing alert expires four hours later, also on a clock that is ahead.
+                // An alert is firing if it ends over an hour after its start. A firing alert
+                // expires after four hours, so this also works if the node's clock is ahead.
                 let is_firing = time("endsAt").unwrap() - time("startsAt").unwrap() > 3600 << 30;
                 let name = alert["labels"]["alertname"].as_str().unwrap().to_owned();
                 all.lock().unwrap().insert((name, is_firing));
@@ -82,7 +83,8 @@ fn rules(client: &mut Client) -> Vec<Json> {
     all.and_then(|all| all.as_array().cloned()).unwrap_or_default()
 }
 
-/// Waits until the rules have read only scrapes that are after this call, and have no doubts.
+/// Waits for enough evaluations without an error that the rules read only scrapes from after this
+/// call.
 fn wait_for_current_rules(node: &Node) {
     let client = &mut node.client();
     let mut times = BTreeSet::new();
@@ -236,7 +238,8 @@ fn a_node_that_replaces_a_prometheus_continues_its_alerts_and_pages_nobody() {
     let wrong = Node::try_start_in(&dir, &["--import.prometheus", "nowhere"]).err().unwrap();
     assert_contains(&format!("{wrong:?}"), &["--import.prometheus", "nowhere"]);
 
-    // Debian's Prometheus has no lock file, so the test takes its place.
+    // Debian's Prometheus creates no lock file, so the test holds the lock as a running Prometheus
+    // would.
     stop(&old);
     let lock = fs::File::create(tsdb.join("lock")).unwrap();
     lock.lock().unwrap();
@@ -256,7 +259,7 @@ fn a_node_that_replaces_a_prometheus_continues_its_alerts_and_pages_nobody() {
     node.restart(&args);
     wait_for_current_rules(&node);
 
-    // The flag may stay after the directory has gone.
+    // The node must start with `--import.prometheus` even after the imported directory is removed.
     node.terminate();
     let elsewhere = old.dir.path().join("elsewhere");
     fs::rename(&tsdb, &elsewhere).unwrap();
@@ -265,7 +268,8 @@ fn a_node_that_replaces_a_prometheus_continues_its_alerts_and_pages_nobody() {
     around.assert_has_only_fired(&["Down"]);
     assert_eq!(data(&mut node.client(), "/api/v1/status/node")["problems"], json!([]));
 
-    // After a way back to Prometheus, the next start imports what that has stored meanwhile.
+    // If the operator goes back to Prometheus for a while, the node's next start imports the
+    // samples that Prometheus has stored meanwhile.
     fs::rename(&elsewhere, &tsdb).unwrap();
     node.terminate();
     let mut again = Prometheus::run_in(
@@ -281,7 +285,7 @@ fn a_node_that_replaces_a_prometheus_continues_its_alerts_and_pages_nobody() {
     fs::remove_file(tsdb.join("wal/00000000")).unwrap();
     fs::rename(again.dir.path().join("tsdb/wal/00000000"), tsdb.join("wal/00000001")).unwrap();
 
-    // Prometheus skips such a block too.
+    // Adds a block with an empty `meta.json`. The import skips it, as Prometheus does.
     let corrupt = tsdb.join("01ARZ3NDEKTSV4RRFFQ69G5FAV");
     fs::create_dir(&corrupt).unwrap();
     fs::write(corrupt.join("meta.json"), "").unwrap();

@@ -1,4 +1,4 @@
-//! Kubernetes discovery, against an API server that has objects of our own.
+//! Kubernetes service discovery, against a mock API server.
 
 use super::{
     Exporter, Request, config, data, problems, start, targets, wait_for, wait_for_problem, write,
@@ -12,9 +12,10 @@ use std::time::Duration;
 
 #[derive(Default)]
 struct State {
-    /// Each event with the resource that it belongs to. Its version is its position, from 1.
+    /// Each event with its kind of resource, such as `pods`. An event's resource version is its
+    /// position in this list, counted from 1.
     events: Vec<(&'static str, Json)>,
-    /// Responds instead of the server, for the paths that end in its key.
+    /// Handlers that replace the normal response, each for the paths that end in its key.
     faults: BTreeMap<&'static str, fn(&mut Request)>,
 }
 
@@ -89,7 +90,7 @@ fn serve(state: &Mutex<State>, request: &mut Request) {
         return request.send("200 OK", &list.to_string());
     };
 
-    // The spaces show when the client has gone.
+    // Keeps sending spaces between events, so that a write fails when the client has disconnected.
     let mut text = "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n".to_owned();
     while request.stream.write_all(text.as_bytes()).is_ok() && fault().is_none() {
         std::thread::sleep(Duration::from_millis(100));
@@ -143,7 +144,8 @@ fn jobs_share_one_watch_and_follow_their_pods() {
     server.record("MODIFIED", "pods", server.pod("web-1", "db"));
     server.record("DELETED", "pods", server.pod("db-1", "db"));
     wait_for(client, "a{job='db', pod='web-1'} and on () count(a) == 1");
-    // Its endpoints have kept the labels of the deleted pod, for their controller to catch up.
+    // The endpoints of the deleted pod keep its labels for a while, to give their controller time
+    // to catch up.
     wait_for(client, "count_over_time(a{job='slices'}[1h]) >= 5");
 
     let counts = data(client, "/api/v1/targets")["droppedTargetCounts"].take();

@@ -1,4 +1,5 @@
-//! The files that the Prometheus operator writes, with objects of our own.
+//! The configuration files that the Prometheus operator writes. The tests generate them in the
+//! operator's layout.
 
 use super::{Exporter, data, problems, targets, wait_for, wait_for_problem, write};
 use crate::cluster::machines::{TestCluster, prepare};
@@ -103,8 +104,9 @@ fn one_bad_object_stops_no_other_and_keeps_its_last_version() {
     assert_eq!(scraped_jobs(client).len(), 2);
 }
 
-/// Starts a node with the jobs of an object in each namespace, and returns the names of those that
-/// it scrapes. It expects a problem about each of the others.
+/// Starts a node with `jobs`, each named as if it came from a `ScrapeConfig` object in the given
+/// Kubernetes namespace. Returns the names of the jobs that the node scrapes. The node must report
+/// a problem for each other job.
 fn accepted(dir: &Arc<TempDir>, exporter: &Exporter, jobs: &[(&str, Json)]) -> Vec<String> {
     let name =
         |(at, (namespace, _)): (usize, &(&str, Json))| format!("scrapeConfig/{namespace}/j{at}.");
@@ -117,7 +119,7 @@ fn accepted(dir: &Arc<TempDir>, exporter: &Exporter, jobs: &[(&str, Json)]) -> V
     let client = &mut node.client();
     wait_until("each job is scraped or reported", || {
         let reported = problems(client).concat();
-        // A job with a variable is reported and scraped too.
+        // A job with a variable is reported as a problem but still scraped, so it is not rejected.
         let is_rejected = |name: &String| {
             reported.contains(name) && !reported.contains(&format!(r#"{name}\" has a variable"#))
         };
@@ -269,7 +271,8 @@ fn a_node_that_starts_without_the_operators_file_leaves_the_rules_to_the_others(
     cluster.revive(2);
     wait_for_problem(&mut cluster.client(2), "has started without the operator's Alertmanagers");
 
-    // The turns after the start, which are evaluated 30 s in the past.
+    // Waits for an evaluation at least 3 s from now. Rules are evaluated 30 s in the past, so its
+    // sample has a timestamp after 27 s ago.
     let since_s = now_ms() / 1000 - 27;
     wait_for(client, &format!("timestamp(r0) > {since_s}"));
     assert_eq!(count(client), 10);

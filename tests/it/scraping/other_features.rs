@@ -1,4 +1,5 @@
-//! Scrapes beside HA pairs, other targets with their labels, and the limit of series.
+//! Scraping together with HA pairs, with targets that have the same labels, and with the series
+//! limit.
 
 use super::{ARGS, Exporter, config, problems, result, start, wait_for, wait_for_problem, write};
 use crate::harness::{Client, now_ms, wait_until};

@@ -1,4 +1,4 @@
-//! The labels of targets and series before, during and after their rules.
+//! The labels of targets and series before, during and after relabeling.
 
 use super::{Exporter, config, data, result, start, targets, wait_for, wait_for_problem};
 use crate::harness::{PATIENCE, escape, now_ms, until};

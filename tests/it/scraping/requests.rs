@@ -1,4 +1,4 @@
-//! The requests of a job reach the targets that those of Prometheus reach.
+//! A job's scrape requests succeed with the same targets as Prometheus' requests do.
 
 use super::{ARGS, Exporter, config, result, start, targets, wait_for, write};
 use crate::harness::{Node, PATIENCE, TempDir, now_ms, until};
@@ -81,7 +81,7 @@ fn one_connection_serves_errors_and_redirects() {
         });
     });
 
-    // A timeout would end the connection.
+    // The interval is long enough to avoid a scrape timeout, which would close the connection.
     let node = start(&config(&[job("j", addr, json!({ "scrape_interval": "2s" }))]));
     wait_for(&mut node.client(), "changes(up[1h]) == 2");
     assert_eq!(*connections.lock().unwrap(), 1);
@@ -219,7 +219,8 @@ fn a_target_that_rejects_every_token_fails_no_other() {
     let node = start(&config(&[job]));
     wait_for(&mut node.client(), "min(count_over_time(up[1h])) >= 4");
     wait_for(&mut node.client(), "up{p='good'} == 1");
-    // A token for the core of each target, and one in place of the rejected one.
+    // Expects at most three token requests: one from the core of each of the two targets, and one
+    // to replace the rejected token.
     assert!(requests.load(SeqCst) <= 3, "{requests:?}");
 }
 

@@ -57,7 +57,8 @@ impl Server {
         Self::with(&CertificateParams::new([name.to_owned()]).unwrap(), signer)
     }
 
-    /// Its certificate says that it has version 1 of X.509, which invalidates the signature.
+    /// A server whose certificate is patched to claim X.509 version 1, which invalidates its
+    /// signature.
     fn of_version_1(version: &'static rustls::SupportedProtocolVersion) -> Self {
         let server = Self::named("localhost", None);
         let mut bytes = server.certificate.to_vec();
@@ -66,8 +67,8 @@ impl Server {
         Self { certificate: bytes.into(), version, ..server }
     }
 
-    /// The path `/close` ends its body by closing the connection, without a `close_notify`.
-    /// Otherwise the page has the length of the client's certificate.
+    /// Starts the server. At `/close` it ends the body by closing the connection, without a
+    /// `close_notify`. At other paths the page reports the length of the client's certificate.
     fn start(&self) -> SocketAddr {
         #[expect(deprecated, reason = "the node has no post-quantum curves either")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());

@@ -1,5 +1,6 @@
-//! The HTTP between sites: what a request carries, which servers work as remotes, and that a remote
-//! which is slow, cuts its response, or sends garbage or gigabytes costs little and is named.
+//! The HTTP requests between sites: what a request contains, and which servers work as remotes. A
+//! remote that is slow, cuts its response short, or sends garbage or gigabytes must cost the node
+//! little, and must be named in the error.
 
 use super::{Site, merged, remote, with_remotes};
 use crate::access::peers::certify;
@@ -66,7 +67,8 @@ impl Mock {
     fn serve(&self, stream: &TcpStream) {
         let mut from = BufReader::new(stream);
         let mut requests = std::iter::from_fn(|| Request::read(&mut from)).peekable();
-        // A node asks what a remote is, and checks its settings, on connections of their own.
+        // The node requests the remote's configuration on separate connections, which are not
+        // counted.
         if requests.peek().is_some_and(|first| first.is("GET", "/status/config")) {
             let mut to = stream;
             let _ = requests.try_for_each(|_| to.write_all(&rejection(404, "")));
@@ -119,7 +121,8 @@ fn close() -> io::Result<()> {
     Err(io::ErrorKind::ConnectionAborted.into())
 }
 
-/// A head with status 200. `more` are whole lines.
+/// A response head with status 200 and the content type `kind`. `more` has further header lines,
+/// each ending in `\r\n`.
 fn head(kind: &str, more: &str) -> Vec<u8> {
     format!("HTTP/1.1 200 OK\r\nContent-Type: {kind}\r\n{more}\r\n").into_bytes()
 }
@@ -264,7 +267,7 @@ fn a_slow_remote_times_out_and_sees_the_cancellation() {
     times_out();
     mock.set_endless(endless_head(kind), stream(), slow);
     times_out();
-    // Empty frames at full speed take no memory, so only the time ends them.
+    // Empty frames at full speed take no memory, so only the timeout ends the response.
     mock.set_endless(endless_head(kind), vec![0; 50_000], Duration::ZERO);
     times_out();
 
@@ -346,7 +349,8 @@ fn partial_results_are_checked_like_samples() {
     mock.set_bytes(whole(FRAGMENTS, "", b"\x01\x01\x01garbage"));
     fails(503, "partial results");
 
-    // On its own this byte would decline the request.
+    // As a complete body, this byte would mean that the remote declines the request. Here the body
+    // is cut short, which must be an error.
     mock.set_bytes([&head(FRAGMENTS, "Content-Length: 100\r\n")[..], &[1]].concat());
     fails(503, "closed before the end");
     mock.set_bytes(whole(FRAGMENTS, "Content-Encoding: gzip\r\n", &gzip(&vec![1; 32 << 20])));

@@ -1,4 +1,5 @@
-//! A node of an earlier version with a size limit, scraped series, and deltas of several writers.
+//! The data directory of an earlier version that has a size limit, scraped series, and deltas of
+//! several writers.
 
 use super::{commits_with, flush, same_results_as, unpack};
 use crate::blocks::flushing;
@@ -23,7 +24,7 @@ fn deltas_and_scraped_series_of_earlier_versions_give_the_same_results() {
         same_results_as(&node, &recorded, "at the first start, on two cores");
         drop(node);
 
-        // On one core, one flush is a flush of everything.
+        // On one core, a single flush covers all series.
         let Some(dir) = copy() else { return };
         let node = start(&dir, &flushing("0"));
         same_results_as(&node, &recorded, "at the first start, on one core");

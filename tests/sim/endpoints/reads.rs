@@ -4,7 +4,7 @@ use super::input::{Input, bare, binary, form, text};
 use super::{Scenario, binary as bodies, body_bytes_max};
 use m3_metric::limits::QUERY_BYTES_MAX;
 
-/// Endpoints that take no parameter with a size.
+/// Endpoints without a parameter that can be made large.
 const BARE: &[&str] = &[
     "GET /",
     "GET /-/healthy",
@@ -75,7 +75,7 @@ fn prometheus_results() -> Scenario {
         form("GET /api/v1/relabel/dry-run", "match[]=m"),
         bare("GET /functions/{name}").named("sum"),
         bare("GET /assets/{name}").named("index.html"),
-        // The node has no job.
+        // Rejected because the node has no scrape job.
         form("GET /api/v1/targets/relabel_steps", "scrapePool=j&labels={}").rejected(400),
         bare("GET /debug/dump").rejected(500),
         bare("GET /debug/pprof/profile").rejected(500),
@@ -93,7 +93,8 @@ fn prometheus_results() -> Scenario {
 fn graphite_results() -> Scenario {
     vec![
         store("«100000×m{__g0__=\"a\",__g1__=\"b§\",n=\"§\"} 1 NOW000\n»"),
-        // The response is allocated at once, but is resident and reserved only as it is written.
+        // The response's buffer is allocated at once, but becomes resident and is reserved only as
+        // it is filled. The test counts allocations, so it allows for the difference.
         form("GET /render", "target=a.*&from=-1min").unreserved(24),
         form("GET /metrics/find", "query=a.*"),
         form("GET /metrics/expand", "query=a.*"),

@@ -39,7 +39,7 @@ impl fmt::Display for Response {
     }
 }
 
-/// No response came, so it is unknown what the request did.
+/// No response arrived, so the client does not know whether the request took effect.
 #[derive(Debug)]
 pub struct NoResponse;
 

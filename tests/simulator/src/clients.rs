@@ -1,8 +1,8 @@
 //! The clients in a simulated world: writers, readers, and one that creates and deletes a
 //! namespace.
 //!
-//! They do not know when the node exits. A write without a response may or may not be stored, and a
-//! client that cannot connect tries again.
+//! The clients do not know when the node exits. A write without a response may or may not be
+//! stored, and a client that cannot connect tries again.
 
 use crate::client::{Client, RESPONSE_BYTES_MAX, Response};
 use crate::ledger::{Ledger, SampleKey};
@@ -27,17 +27,17 @@ pub(crate) mod snapshots;
 use bodies::Body;
 use snapshots::Snapshot;
 
-/// Most series of each writer in one namespace.
+/// The maximum number of series of each writer in one namespace.
 const SERIES_MAX: u64 = 40;
-/// How many of its series a writer writes at a time. The others may leave the node's memory
-/// meanwhile.
+/// How many of its series a writer writes at a time. The node may evict the writer's other series
+/// from memory meanwhile.
 const SERIES_AT_ONCE: u64 = 8;
 /// Values that are multiples of this are sent as native histograms.
 const HISTOGRAM_EVERY: u64 = 6;
-/// A float and a histogram that are sent only before another sample with the same series and time.
-/// The ledger does not know them, so they must never be read.
+/// The values of a float and of a histogram that are always overwritten by the next sample of the
+/// same request. The ledger does not know these values, so a read must never return them.
 const OVERWRITTEN: [f64; 2] = [1e12 + 1.0, 6e12];
-/// Times in milliseconds that no namespace accepts.
+/// Timestamps in milliseconds, so far in the past or the future that no namespace accepts them.
 const FAR_TIMES_MS: [i64; 7] = [
     i64::MIN,
     -9_223_372_036_855,
@@ -47,7 +47,7 @@ const FAR_TIMES_MS: [i64; 7] = [
     9_223_372_036_855,
     i64::MAX,
 ];
-/// Queries with numbers at the limits, which must get some response.
+/// Queries with extreme times and durations. Any response will do, but the node must not panic.
 const EDGE_QUERIES: [&str; 6] = [
     "query?query=simulated&time=-9223372036.854",
     "query?query=simulated%20offset%20292y&time=9223372036.854",
@@ -56,18 +56,19 @@ const EDGE_QUERIES: [&str; 6] = [
     "query_range?query=simulated&start=9223372036854775807&end=-Inf&step=NaN",
     "series?match[]=simulated&start=-292273086-05-16T16:47:06Z&end=9223372036854775807",
 ];
-/// Times before the start of a run, in consecutive blocks of two hours, which are
-/// merged into periods.
+/// The ages, at the start of a run, of the old samples that writers send. They fall into
+/// consecutive two-hour blocks, so that the node has blocks to merge into a period.
 const HISTORY_AGES_MS: [i64; 2] = [23 * 3_600_000, 21 * 3_600_000];
 /// How far reads reach back.
 const READ_BACK_MS: i64 = 30 * 3_600_000;
-/// Milliseconds that the created namespaces keep samples.
+/// The retention of the created namespaces. Older samples are expired.
 const OLD_MS: i64 = 48 * 3_600_000;
-/// The longest time that a write takes. On a full disk it is rejected; it does not wait for space.
+/// The longest time that a write may take. On a full disk the node must reject a write instead of
+/// waiting for space.
 const WRITE_TAKES: Duration = Duration::from_millis(900);
 /// The share of seeds in which snapshots are taken, in thousandths.
 const SNAPSHOTS: u32 = 400;
-/// The headers that select the second namespace.
+/// The headers that select [`Namespace::Agg`].
 const POLICY: [(&str, &str); 2] =
     [("M3-Metrics-Type", "aggregated"), ("M3-Storage-Policy", "1m:48h")];
 const CREATE_RAW: &str = r#"{"name":"raw","options":{"coldWritesEnabled":true,
@@ -85,9 +86,10 @@ const NAMESPACE: &str = "/api/v1/services/m3db/namespace";
 /// The two namespaces that are written to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Namespace {
-    /// The implicit namespace, which a created one adopts at some time.
+    /// The unaggregated namespace. It is the implicit namespace at first, until a client creates
+    /// the namespace `raw`, which takes over its samples.
     Raw,
-    /// A namespace that is repeatedly created and deleted.
+    /// An aggregated namespace that is repeatedly created and deleted.
     Agg,
 }
 
@@ -105,21 +107,24 @@ impl Namespace {
 pub(crate) struct ClientsState {
     raw: Ledger,
     agg: Ledger,
-    /// The number of times the second namespace was created empty; its series are named by it.
+    /// How often [`Namespace::Agg`] was created empty. Its series carry this number as a label,
+    /// which exposes a series that has survived the deletion of the namespace.
     pub(crate) generation: u32,
-    /// Whether the node keeps the data of a deleted namespace until it is created again.
+    /// Whether the node keeps the data of a deleted namespace, so that creating the namespace again
+    /// brings the data back.
     are_deleted_kept: bool,
-    /// Whether the second namespace exists, as far as the clients know.
+    /// Whether [`Namespace::Agg`] exists, as far as the clients know.
     is_agg_there: bool,
-    /// Requests in flight to the second namespace.
+    /// The number of requests in flight to [`Namespace::Agg`].
     agg_open: u32,
     incarnation: u64,
     value: u64,
     counts: Report,
-    /// Whether this is the last incarnation: writers stop, and everything is compared once.
+    /// Whether the node has been started for the last time. The writers then stop, and all samples
+    /// are compared with the ledgers once.
     is_last: bool,
     is_compared: bool,
-    /// Snapshots that nobody has opened yet.
+    /// The snapshots that have not been opened and validated yet.
     pub(crate) snapshots: Vec<Snapshot>,
     /// Whether each write must get its response within [`WRITE_TAKES`].
     are_writes_quick: bool,
@@ -174,7 +179,7 @@ impl Clients {
         self.state.borrow_mut().are_writes_quick = are_quick;
     }
 
-    /// Sets whether a namespace that is created again has its data.
+    /// Sets whether a deleted namespace must have its old data when it is created again.
     pub(crate) fn expect_deleted_back(&self, are_kept: bool) {
         self.state.borrow_mut().are_deleted_kept = are_kept;
     }
@@ -184,7 +189,8 @@ impl Clients {
         self.state.borrow_mut().incarnation += 1;
     }
 
-    /// Compares everything as soon as the node responds, then stops it.
+    /// Compares all samples and series with the ledgers as soon as the node responds, and then
+    /// stops the node.
     pub(crate) fn compare_and_stop(&self, world: &Rc<World>) {
         self.state.borrow_mut().is_last = true;
         let state = Rc::clone(&self.state);
@@ -210,7 +216,7 @@ impl Clients {
         });
     }
 
-    /// A snapshot that nobody has opened yet, the oldest first.
+    /// Takes the oldest snapshot that has not been opened yet.
     pub(crate) fn next_snapshot(&self) -> Option<Snapshot> {
         let mut state = self.state.borrow_mut();
         (!state.snapshots.is_empty()).then(|| state.snapshots.remove(0))
@@ -237,14 +243,16 @@ impl Actor {
         self.state.borrow().is_last
     }
 
-    /// Counts a request to the second namespace, if it exists.
+    /// Returns whether [`Namespace::Agg`] exists, and if so counts one more request in flight to
+    /// it.
     pub(crate) fn enter_agg(&self) -> bool {
         let mut state = self.state.borrow_mut();
         state.agg_open += u32::from(state.is_agg_there);
         state.is_agg_there
     }
 
-    /// Chooses a namespace for a request and counts that; `None` if the chosen one does not exist.
+    /// Chooses a namespace for a request, which is in flight until [`Self::leave`]. Returns `None`
+    /// if the chosen namespace does not exist.
     fn enter_any(&mut self) -> Option<Namespace> {
         let namespace = if self.rng.chance(300) { Namespace::Agg } else { Namespace::Raw };
         (namespace == Namespace::Raw || self.enter_agg()).then_some(namespace)
@@ -256,8 +264,8 @@ impl Actor {
         }
     }
 
-    /// Reads a namespace and compares; false if no response came. `writer` restricts it to one
-    /// writer's series.
+    /// Reads a namespace and compares its samples with the ledger. `writer` restricts the read to
+    /// one writer's series. Returns false if no response came.
     async fn read_all(&mut self, namespace: Namespace, writer: Option<u32>) -> bool {
         if namespace == Namespace::Agg && !self.enter_agg() {
             return true;
@@ -278,7 +286,7 @@ impl Actor {
         found.is_some()
     }
 
-    /// Checks that no start has reported missing files, since nobody copies or removes any.
+    /// Checks that the node found no file missing at startup, since the run never removes a file.
     async fn check_nothing_is_missing(&mut self) {
         if let Ok(response) = self.client.get("/metrics").await
             && response.status == 200
@@ -289,7 +297,7 @@ impl Actor {
         }
     }
 
-    /// Requests the node's namespaces until it responds.
+    /// Asks the node whether [`Namespace::Agg`] exists, and retries until the node responds.
     async fn learn_namespaces(&mut self) {
         loop {
             if let Ok(response) = self.client.get(NAMESPACE).await
@@ -303,7 +311,8 @@ impl Actor {
     }
 }
 
-/// Reads what a namespace has of one writer or of all; `None` if no response came.
+/// Reads the samples of one writer, or of all writers, in a namespace. Returns `None` if no
+/// response came.
 pub(crate) async fn read_namespace(
     client: &mut Client,
     namespace: Namespace,
@@ -370,7 +379,8 @@ pub(crate) fn decode_samples(
     found.into_iter().collect()
 }
 
-/// The native histogram that is sent in the place of a value; `None` for most values.
+/// The native histogram that is sent instead of the float `value`. Returns `None` unless `value` is
+/// a multiple of [`HISTOGRAM_EVERY`].
 fn histogram_of(value: f64) -> Option<Histogram> {
     (value as u64).is_multiple_of(HISTOGRAM_EVERY).then(|| Histogram {
         count: 7.0 * value,
@@ -393,7 +403,7 @@ pub(crate) fn push_sample(
     };
 }
 
-/// Writes until the last incarnation.
+/// Sends writes until the node is started for the last time.
 async fn write(mut actor: Actor, writer: u32) {
     let mut own = WriterSeries::default();
     let mut unacked = Vec::new();
@@ -427,7 +437,7 @@ async fn repeat(actor: &mut Actor, unacked: &mut Vec<(SampleKey, u64)>) {
 struct WriterSeries {
     /// The newest timestamp of each series, in milliseconds.
     newest: BTreeMap<u32, i64>,
-    /// The first of the series that are being written.
+    /// The number of the first of the [`SERIES_AT_ONCE`] series that are currently written.
     first: u64,
 }
 
@@ -450,7 +460,7 @@ fn request(
         let series = writer << 16 | number as u32;
         let newest = own.newest.entry(series).or_insert(wall - 60_000);
         let ms = match actor.rng.below(20) {
-            // One of the last few, some of which were written.
+            // One of the last 30 milliseconds, so the write may overwrite a sample.
             0..2 => *newest - actor.rng.below(30) as i64,
             2 if namespace == Namespace::Raw && actor.rng.chance(100) => {
                 let age_ms = HISTORY_AGES_MS[actor.rng.index(HISTORY_AGES_MS.len())];
@@ -504,15 +514,16 @@ async fn send(actor: &mut Actor, namespace: Namespace, keys: &[(SampleKey, u64)]
         body.push(&labels, *ms, value);
     }
 
-    // Sometimes adds a sample that nobody could store, which must not affect the others.
+    // Sometimes adds a sample with an absurd timestamp. Its rejection must not affect the other
+    // samples.
     let is_mixed = actor.rng.chance(100);
     if is_mixed {
         let far = FAR_TIMES_MS[actor.rng.index(FAR_TIMES_MS.len())];
         body.push(&[("__name__", "simulated"), ("number", "never")], far, 1.0);
     }
 
-    // Sometimes adds a sample that expires when a namespace with a retention adopts the implicit
-    // one.
+    // Sometimes adds a sample that is older than the retention of `raw`. It expires when `raw`
+    // takes over from the implicit namespace.
     let is_old = namespace == Namespace::Raw && actor.rng.chance(100);
     if is_old {
         let ms = now_ms() - OLD_MS - actor.rng.below(86_400_000) as i64;
@@ -522,7 +533,8 @@ async fn send(actor: &mut Actor, namespace: Namespace, keys: &[(SampleKey, u64)]
     let headers: &[_] = if namespace == Namespace::Agg { &POLICY } else { &[] };
     let (path, body, success) = body.finish();
     let begun = time::now();
-    // The last response of an incarnation may arrive after the next one has begun.
+    // The node may have restarted by the time its response arrives, so the flag is read both before
+    // and after the request.
     let were_writes_quick = actor.state.borrow().are_writes_quick;
     let response = actor.client.send("POST", path, headers, &body).await;
     if let Ok(response) = &response {
@@ -558,7 +570,7 @@ async fn send(actor: &mut Actor, namespace: Namespace, keys: &[(SampleKey, u64)]
     response.is_some()
 }
 
-/// Reads and compares until the last incarnation.
+/// Reads, searches and compares with the ledgers until the node is started for the last time.
 async fn read(mut actor: Actor) {
     while !actor.is_last() {
         actor.pause(60).await;
@@ -582,7 +594,7 @@ async fn read(mut actor: Actor) {
     }
 }
 
-/// Deletes series and cleans tombstones until the last incarnation.
+/// Deletes series and cleans tombstones until the node is started for the last time.
 async fn delete_series(mut actor: Actor) {
     while !actor.is_last() {
         actor.pause(250).await;
@@ -605,7 +617,7 @@ async fn delete_series(mut actor: Actor) {
     }
 }
 
-/// Deletes one series of a writer or all, at all times or in some range.
+/// Deletes one or all series of a random writer, either entirely or in a random time range.
 async fn delete_some(actor: &mut Actor, namespace: Namespace) {
     let writer = actor.rng.below(3) as u32;
     let number = actor.rng.chance(800).then(|| actor.rng.below(SERIES_MAX) as u32);
@@ -616,7 +628,8 @@ async fn delete_some(actor: &mut Actor, namespace: Namespace) {
     delete_range(actor, namespace, (writer, number), range_ms).await;
 }
 
-/// Deletes the series `number` of a writer or all, unless a write of them is in flight.
+/// Deletes the series `number` of a writer, or with `None` all of the writer's series. Does nothing
+/// while a write of the affected samples is in flight.
 async fn delete_range(
     actor: &mut Actor,
     namespace: Namespace,
@@ -654,7 +667,7 @@ async fn delete_range(
     state.counts.note(Event::Deletion, u64::from(response.is_some()));
 }
 
-/// Creates and deletes namespaces until the last incarnation.
+/// Creates and deletes namespaces until the node is started for the last time.
 async fn administer(mut actor: Actor) {
     let mut is_raw_created = false;
     while !actor.is_last() {
@@ -679,7 +692,7 @@ async fn administer(mut actor: Actor) {
 }
 
 async fn delete_agg(actor: &mut Actor) {
-    // Nobody begins requests there now. Those in flight end, with or without a response.
+    // Keeps new requests away from the namespace, and waits for those in flight to end.
     actor.state.borrow_mut().is_agg_there = false;
     while actor.state.borrow().agg_open > 0 {
         time::sleep(Duration::from_millis(5)).await;
@@ -690,8 +703,9 @@ async fn delete_agg(actor: &mut Actor) {
     settle(actor, deleted.is_ok_and(|response| response.status == 200), false).await;
 }
 
-/// Finds out whether the namespace exists: from the response if one came, otherwise by querying the
-/// node, in this incarnation or the next.
+/// Records whether [`Namespace::Agg`] exists after a request to create or delete it. If the request
+/// has succeeded (`is_done`), the answer is `is_there`. Otherwise this asks the node, which may
+/// have restarted meanwhile.
 async fn settle(actor: &mut Actor, is_done: bool, is_there: bool) {
     if is_done {
         let mut state = actor.state.borrow_mut();

@@ -1,12 +1,15 @@
-//! Three to five unchanged nodes and a model of etcd, each on a machine of one simulated world.
+//! Simulates a cluster: three to five nodes that run the production code, and a model of etcd, each
+//! on its own simulated machine.
 //!
-//! A run has two phases. In the first, clients write, correct, delete and read at all nodes while
-//! machines, network and etcd fail: a request may be rejected, but no response may be wrong. In the
-//! second nothing fails, and within a minute all replicas must be equal and every node must serve.
-//! In a quarter of the seeds shards move during the first phase. In another quarter it is a script
-//! of faults around one move. An eighth of the seeds downsample, some with an aggregator tier.
-//! A fifth of the seeds without a script evaluate recording and alerting rules, and a third
-//! have `tenants`.
+//! A run has two phases. In the first phase, clients write, overwrite, delete and read at all nodes
+//! while machines, the network and etcd fail. A request may be rejected, but no response may be
+//! wrong. In the second phase nothing fails, and within a minute all replicas must be equal and
+//! every node must serve.
+//!
+//! In a quarter of the seeds, shards move at random during the first phase. In another quarter, the
+//! first phase is a script of faults around one move. An eighth of the seeds downsample, some with
+//! an aggregator tier. Of the seeds without a script, a fifth evaluate recording and alerting
+//! rules, and a third have `tenants`.
 //!
 //! Suggested reading order: `plan` (what a seed chooses), `ledger` (what must hold), `writers` and
 //! `readers`, `network`, `outages` and `losses` (the faults), `changes` and `markers` (namespaces,
@@ -63,7 +66,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long a cluster without faults may take for anything.
+/// How long a run waits for any expected state of a cluster that has no faults.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// How often the cluster is polled while a run waits for it.
 const POLL_EVERY: Duration = Duration::from_millis(500);
@@ -79,12 +82,12 @@ pub fn run(seed: u64) -> Result<Report, Failure> {
 /// Runs `seed` with a second data center, which the cluster queries and forwards to.
 ///
 /// # Errors
-/// As [`run`], and if an acknowledged sample does not arrive there.
+/// As [`run`], and if an acknowledged sample does not arrive at the second data center.
 pub fn run_with_site(seed: u64) -> Result<Report, Failure> {
     run_seed(seed, "--sites ", |rng| Plan::choose(seed, rng).with_site())
 }
 
-/// Runs `seed` with a [`RulerScenario`]. Seeds take them in turn.
+/// Runs `seed` with a [`RulerScenario`]. Consecutive seeds cycle through the scenarios.
 ///
 /// # Errors
 /// As [`run`], and if an alert or a recorded series is interrupted, or a failover is late.
@@ -100,7 +103,7 @@ pub fn run_pages(seed: u64) -> Result<Report, Failure> {
     run_seed(seed, "--pages ", |rng| Plan::for_pages(seed, rng))
 }
 
-/// Runs `seed` with a [`ProgressScenario`]. Seeds take them in turn.
+/// Runs `seed` with a [`ProgressScenario`]. Consecutive seeds cycle through the scenarios.
 ///
 /// # Errors
 /// As [`run`], and if a request fails or is late although the cluster could serve it.
@@ -111,7 +114,7 @@ pub fn run_progress(seed: u64) -> Result<Report, Failure> {
 /// Runs `seed` with retention rules that change, among deletions, moves, restores and wrong clocks.
 ///
 /// # Errors
-/// As [`run`], and if a hidden sample is read, or one is freed too early or never.
+/// As [`run`], and if a sample that a rule hides is read, or is freed too early or never.
 pub fn run_retention(seed: u64) -> Result<Report, Failure> {
     run_seed(seed, "--retention ", |rng| Plan::for_retention(seed, rng))
 }
@@ -165,12 +168,13 @@ fn run_seed(
     })
 }
 
-/// What the clients and the faults of a run share. They run on a machine that never fails.
+/// The state that the clients and the fault injectors of a run share. Both run on a machine that
+/// never fails.
 struct Simulation {
     world: Rc<World>,
     plan: Plan,
     etcd: Rc<Etcd>,
-    /// The nodes that store and coordinate.
+    /// The machines of all nodes except the aggregators.
     machines: Vec<Rc<Machine>>,
     aggregators: Vec<Rc<Machine>>,
     site: Option<site::Site>,
@@ -178,7 +182,7 @@ struct Simulation {
     bucket: bucket::Server,
     name_server: OnceCell<Rc<NameServer>>,
     ledger: RefCell<Ledger>,
-    /// Those that are checked again when the faults are over.
+    /// The marker samples ([`markers`]) that are checked again when the faults are over.
     markers: RefCell<Vec<markers::Markers>>,
     /// Whether acknowledged samples may be lost for good ([`losses`]).
     has_lost_majority: Cell<bool>,
@@ -186,11 +190,12 @@ struct Simulation {
     statsd_sent: RefCell<statsd::Totals>,
     rng: RefCell<Rng>,
     report: RefCell<Report>,
-    /// Notified when a write is acknowledged: the worst moment for a power cut.
+    /// Notified when a write is acknowledged, which is the worst moment for a power cut.
     acked: Notify,
-    /// Held while the operator changes documents, or has etcd rolled back.
+    /// A lock that is held while the simulated operator changes a document in etcd, such as the
+    /// placement, or rolls etcd back.
     operator: Semaphore,
-    /// Whether the first phase is over.
+    /// Whether the first phase, which injects the faults, is over.
     is_calm: Cell<bool>,
 }
 
@@ -314,12 +319,12 @@ impl Simulation {
         }
     }
 
-    /// Starts the nodes that do not run, perhaps on other cores than before.
+    /// Starts the nodes that are down. A node may get a different number of cores than before.
     fn start_all(&self) {
         self.all_nodes().iter().for_each(|node| self.start(node));
     }
 
-    /// A destroyed node gets a new machine only after it has left the placement.
+    /// Starts a node that is down. A destroyed node stays down until it has left the placement.
     fn start(&self, node: &Rc<Machine>) {
         node.is_destroyed.update(|is_destroyed| is_destroyed && self.is_member(node));
         if !node.is_running() && !node.is_destroyed.get() {
@@ -327,7 +332,7 @@ impl Simulation {
         }
     }
 
-    /// Crashes a node if it runs, or without a crash stops it gracefully.
+    /// Crashes a node, or stops it gracefully if `crash` is `None`, and waits until it has exited.
     async fn end(&self, node: &Machine, crash: Option<Crash>) {
         let event = match crash {
             Some(Crash::Process) => Event::Kill,
@@ -378,12 +383,12 @@ impl Simulation {
         self.one_of(&self.machines)
     }
 
-    /// The nodes that store, and the aggregators.
+    /// The storage nodes and the aggregators.
     fn all_nodes(&self) -> Vec<Rc<Machine>> {
         [&self.machines[..], &self.aggregators].concat()
     }
 
-    /// The nodes that store, in a random order.
+    /// The storage nodes, in a random order.
     fn shuffled(&self) -> Vec<Rc<Machine>> {
         self.shuffle(self.machines.clone())
     }
@@ -408,7 +413,7 @@ impl Simulation {
     }
 }
 
-/// Repeats `attempt` until it succeeds; panics with its last reason after [`TIMEOUT`].
+/// Repeats `attempt` until it succeeds. Panics with the last error after [`TIMEOUT`].
 async fn until<T>(what: &str, attempt: impl AsyncFnMut() -> Result<T, String>) -> T {
     within(TIMEOUT, what, attempt).await
 }
@@ -429,5 +434,5 @@ async fn within<T>(
     }
 }
 
-/// When every run begins. A block of time begins there too.
+/// The Unix time at which every run begins. It is also the start of a block.
 const EPOCH_MS: i64 = m3_io::sim::EPOCH_NS / 1_000_000;

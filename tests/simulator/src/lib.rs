@@ -1,8 +1,10 @@
-//! Runs the whole node in a world generated from a seed, with clients that keep a ledger.
+//! Runs a whole node in a simulated world that is generated from a seed. Its clients keep a
+//! *ledger* of what they sent and what was acknowledged, against which every read is validated.
 //!
 //! [`run`] runs one seed. Clients write, import, read, search and delete series, and create and
-//! delete a namespace. The node is killed, loses power, is stopped, gets errors from its files, and
-//! is started again, each time with another number of cores.
+//! delete a namespace. The node is killed, loses power, is stopped and gets I/O errors. After each
+//! exit it is started again, with a random number of cores. An *incarnation* is the node's life
+//! from one start to the next exit.
 //!
 //! Suggested reading order: [`ledger`] (what must hold), `clients` (what
 //! is done), [`client`] (HTTP), this file (the incarnations of the node). [`session`] is for
@@ -59,12 +61,13 @@ impl std::fmt::Display for Failure {
 
 /// One in this many seeds tests downsampling instead.
 const WINDOWS_EVERY: u64 = 16;
-/// Most incarnations of a node before the last one.
+/// The maximum number of incarnations before the last incarnation, which has no faults.
 const INCARNATIONS_MAX: u64 = 6;
 /// The share of seeds in which the disk is full from time to time, in thousandths.
 const FULL_DISKS: u32 = 250;
 
-/// How often a snapshot is opened between two incarnations of the node, in thousandths.
+/// The chance that a snapshot is opened between two incarnations of the node, in thousandths. The
+/// other snapshots are opened at the end of the run.
 const OPENED_EARLY: u32 = 300;
 
 /// Runs `seed`.
@@ -100,7 +103,8 @@ pub struct Summary {
     pub failure: Option<Failure>,
 }
 
-/// Runs `seeds` on several threads, each seed on one. No seed begins after the first failure.
+/// Runs `seeds` on several threads, each seed on one thread. No seed begins after the first
+/// failure.
 pub fn run_seeds(seeds: Range<u64>, threads: u64, run: RunSeed) -> Summary {
     let shared = Mutex::new((seeds, Summary::default()));
     let lock = || shared.lock().expect("no thread panics with the lock");
@@ -150,13 +154,13 @@ fn run_node(settings: &Settings) -> Option<Result<(), NodeError>> {
     }
 }
 
-/// The wall clock of the calling machine. That of the clients' machine shows the true time.
+/// The wall clock of the calling machine. On the clients' machine it shows the true time.
 #[must_use]
 pub fn now_ms() -> i64 {
     time::wall_ns() / 1_000_000
 }
 
-/// A time as the parameters of the API take it.
+/// Formats a time as seconds with three decimals, for the time parameters of the API.
 fn seconds(ms: i64) -> String {
     format!("{}.{:03}", ms / 1000, ms % 1000)
 }
@@ -164,10 +168,11 @@ fn seconds(ms: i64) -> String {
 /// What the node logs when it stops because its disk failed.
 const STOPPING: [&str; 2] = ["commit log failed", "KV store failed"];
 
-/// The only error with which a start may fail on a full disk.
+/// The only error with which a start may fail on a full disk: the node cannot store the number that
+/// it assigns to a new namespace.
 const NO_SPACE_FOR_NUMBERS: &str = "cannot write /data/kv/store.kv.tmp: No space left on device";
 
-/// The incarnations of the node, one after another, on the same disk.
+/// Runs the incarnations of the node, one after another, on the same disk.
 struct NodeRunner {
     world: Rc<World>,
     rng: Rng,
@@ -199,7 +204,7 @@ impl NodeRunner {
             self.fill_disk_sometimes();
         }
 
-        // On a full disk, deleted namespaces go early.
+        // On a full disk, the node frees deleted namespaces before their grace period ends.
         let are_kept = !self.has_full_disk && self.rng.chance(500);
         if !are_kept {
             self.settings.config.free_after = Duration::ZERO;
@@ -216,7 +221,8 @@ impl NodeRunner {
         self.last();
         while self.open_snapshot() {}
 
-        // Nobody has removed a file, so none may be marked as missing.
+        // The run removes no file, so there must be no empty `.damaged` file, with which the node
+        // marks a missing block file.
         let files = periods::block_files();
         let mark = files.iter().find(|file| file.len == 0 && file.name.ends_with(".damaged"));
         assert!(mark.is_none(), "a start missed a file that was not needed: {mark:?}");
@@ -227,13 +233,14 @@ impl NodeRunner {
         Report { trace: self.world.trace(), polls: self.world.polls(), ..self.report }
     }
 
-    /// An incarnation that ends by a crash, a fault or a signal.
+    /// Runs one incarnation, until a crash, an I/O error or a signal ends it.
     fn one(&mut self) {
         self.settings.cpus = (0..self.rng.between(1, 3) as usize).collect();
         let faults = self.faults();
         self.world.set_faults(faults);
 
-        // After another error the commit log finds out only by writing whether there is space.
+        // Writes must be quick only if no I/O errors are injected. After such an error, the commit
+        // log has to attempt a write to find out whether there is space.
         let is_healthy = faults == Faults { short: faults.short, ..Faults::default() };
         self.clients.expect_quick_writes(self.has_full_disk && is_healthy);
 
@@ -242,7 +249,8 @@ impl NodeRunner {
         self.end_some_time(&ends);
         let ended = self.start();
 
-        // If its end has not been due yet, it must not come in the next incarnation.
+        // If the node has exited before its scheduled crash or stop, cancels that, so that it does
+        // not hit the next incarnation.
         ends.set(true);
         let injected = self.world.injected() - before;
         self.world.set_faults(Faults { short: faults.short, ..Faults::default() });
@@ -250,7 +258,7 @@ impl NodeRunner {
         self.clients.node_ended();
     }
 
-    /// The faults of this incarnation: mostly none.
+    /// Chooses the I/O faults of the next incarnation. Half of the incarnations get no errors.
     fn faults(&mut self) -> Faults {
         let short = if self.rng.chance(500) { 30 } else { 0 };
         let none = Faults { short, ..Faults::default() };
@@ -263,13 +271,13 @@ impl NodeRunner {
         };
 
         if self.has_full_disk {
-            // Random errors would report a full disk where there is space.
+            // In these runs only a disk that is really full may report that it is full.
             faults.full = 0;
         }
         faults
     }
 
-    /// Has other programs fill the disk for some seconds at a time, whatever the node does. A full
+    /// From now on fills the disk for a few seconds at a time, as another program might. A full
     /// disk must never make the node exit, or keep it from starting.
     fn fill_disk_sometimes(&mut self) {
         self.has_full_disk = true;
@@ -291,9 +299,9 @@ impl NodeRunner {
         });
     }
 
-    /// Schedules the end of the next incarnation.
+    /// Schedules a crash or a graceful stop of the next incarnation. Setting `is_over` cancels it.
     fn end_some_time(&mut self, is_over: &Rc<Cell<bool>>) {
-        // Some ends come while the node is still starting.
+        // Some crashes and stops come while the node is still starting.
         let usual = if self.has_full_disk { 4000 } else { 1500 };
         let most = if self.rng.chance(200) { 20 } else { usual };
         let after = Duration::from_micros(self.rng.between(100, most * 1000));
@@ -319,8 +327,8 @@ impl NodeRunner {
 
     fn start(&mut self) -> Option<Result<(), NodeError>> {
         self.report.note(Event::Start, 1);
-        // Support for direct I/O may change in each incarnation, so an incarnation may or may not
-        // continue with direct writes what an earlier one wrote.
+        // Whether the file system supports direct I/O changes at random, so that a node continues
+        // files with direct writes that were begun without them, and the reverse.
         self.world.set_direct(match self.rng.below(6) {
             0 => Direct::NotOpened,
             1 => Direct::NotWritten,
@@ -330,15 +338,15 @@ impl NodeRunner {
     }
 
     fn validate(&mut self, ended: Option<Result<(), NodeError>>, injected: u64) {
-        // A request that panics gets a response, so no client would notice.
+        // A request whose handler panics still gets a response, so no client would notice.
         let caught = m3_io::panics::caught() - self.caught_before;
         assert_eq!(caught, 0, "the work of requests panicked");
 
         let event = match (ended, self.world.end()) {
             (Some(Ok(())), _) => Event::Stop,
             (Some(Err(error)), _) => {
-                // A namespace that was created just before the last end has no number yet, and
-                // without space it cannot get one.
+                // A namespace that was created just before the last exit has no number yet, and on
+                // a full disk the node cannot store one.
                 let is_excused = injected > 0 || error.to_string().contains(NO_SPACE_FOR_NUMBERS);
                 assert!(is_excused, "the node did not start: {error}");
                 Event::FaultExit
@@ -355,8 +363,8 @@ impl NodeRunner {
         self.report.note(event, 1);
     }
 
-    /// Opens the oldest snapshot as a node of its own, in its place, and compares what it has.
-    /// False if there is none.
+    /// Starts a node with the oldest unopened snapshot as its data directory, and validates that
+    /// node's samples. Returns false if there is no such snapshot.
     fn open_snapshot(&mut self) -> bool {
         let Some(taken) = self.clients.next_snapshot() else { return false };
         let name = taken.name.clone();
@@ -384,7 +392,8 @@ impl NodeRunner {
         true
     }
 
-    /// The last incarnation: nothing fails, and everything is compared.
+    /// Runs the last incarnation, in which nothing fails and all samples are compared with the
+    /// ledgers.
     fn last(&mut self) {
         self.settings.cpus = (0..self.rng.between(1, 3) as usize).collect();
         self.world.set_faults(Faults::default());
@@ -403,13 +412,13 @@ impl NodeRunner {
     }
 }
 
-/// Settings of a node with small segments, so that new ones begin often.
+/// The settings of a node, with small commit log segments, so that new segments begin often.
 fn settings(rng: &mut Rng) -> Settings {
     let config = Config::default();
     let mut settings = Settings::from_config(&config).expect("the default configuration is good");
     settings.config.data_dir = PathBuf::from("/data");
 
-    // So few that block files are closed and opened again.
+    // Allows so few open files that block files are closed and opened again.
     settings.shares = DescriptorShares { files: 6, connections: 1000 };
     settings.config.http_listen = "127.0.0.1:7201".parse().expect("an address");
     settings.config.metrics_listen = "127.0.0.1:7203".parse().expect("an address");

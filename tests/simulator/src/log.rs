@@ -1,7 +1,7 @@
-//! The subscriber of a process that runs seeds. It takes a node's events to the standard error of
-//! its simulated machine, if a script has started that machine's log.
+//! The `tracing` subscriber of a process that runs seeds. It writes a node's events to the standard
+//! error of the node's simulated machine, if a script has started that machine's log.
 //!
-//! It is global, because `tracing` caches for all threads whether an event is wanted.
+//! The subscriber is global, because `tracing` caches for all threads whether an event is wanted.
 
 use m3_io::sim::{self, HostId, World};
 use m3_telemetry::log::{Lines, drop_notice};
@@ -12,8 +12,8 @@ use tracing_subscriber::filter::{LevelFilter, Targets, dynamic_filter_fn};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::prelude::*;
 
-/// From now on the events of all machines are also printed, with the simulated time and machine.
-/// It must be called before the first seed.
+/// Also prints the events of all machines to the real standard error, each with the simulated time
+/// and its machine. Call this before the first seed runs.
 pub fn show() {
     subscribe(true);
 }
@@ -41,7 +41,8 @@ fn subscribe(is_shown: bool) {
 
         let shown = is_shown.then(|| shown.with_filter(ours));
         tracing_subscriber::registry().with(logged).with(shown).init();
-        // Other threads may have reached an event for the first time meanwhile.
+        // Another thread may have cached an event as unwanted while the subscriber was being
+        // installed.
         tracing::callsite::rebuild_interest_cache();
     });
 }

@@ -5,7 +5,8 @@ use m3_metric::Span;
 use m3_shard::block::BlockName;
 use std::path::Path;
 
-/// The periods of namespaces that keep blocks of two hours for two to four days.
+/// The lengths that periods have in a namespace with two-hour blocks and a retention of two to four
+/// days.
 const PERIODS: [Span; 2] = [Span::from_s(4 * 3600), Span::from_s(8 * 3600)];
 
 /// The files of all namespaces on the disk of the current machine.

@@ -1,4 +1,5 @@
-//! Figures of runs. They show that there was something to get wrong.
+//! Counts of the events in simulated runs. They show that a run which passed has really exercised
+//! writes, reads and faults.
 
 use std::collections::BTreeMap;
 
@@ -29,54 +30,59 @@ pub enum Event {
     NamespaceCreated,
     NamespaceDeleted,
     SnapshotCompared,
-    /// A series that a search has rightly left out, since all its samples were deleted.
+    /// A search has correctly left out a series whose samples were all deleted.
     EmptiedSeriesUnlisted,
     JsonImport,
     WindowCompared,
-    /// A value of a window that was read before the run had settled.
+    /// A downsampled value was validated before the final checks of the run.
     WindowValidated,
-    /// A stored total of a StatsD counter.
+    /// A stored total, such as that of a StatsD counter, was compared with what was sent.
     TotalCompared,
     /// An acknowledged sample that was found at the forwarding target.
     SampleForwarded,
-    /// A query over both sites that reported no missing site, and one that did.
+    /// A query over both sites reported no missing site. `PartialResult` counts the queries that
+    /// reported one.
     CompleteResult,
     PartialResult,
     /// A query over both sites that was compared with a node that has all samples.
     ResultCompared,
     RecordedSampleCompared,
-    /// An alert in the API, or a sample of `ALERTS`.
+    /// The state of an alert was validated, in the API or in a sample of `ALERTS`.
     AlertStateValidated,
     AlertReceived,
     /// All rule groups were evaluated in time after the loss of a leader.
     RulerFailover,
-    /// A page or a resolution that was due, and has come once.
+    /// An expected page or resolution has arrived exactly once.
     PageCompared,
-    /// A write beyond a tenant's series limit, and a series that was stored beyond it.
+    /// A write was rejected because of a tenant's series limit. `SeriesBeyondLimit` counts the
+    /// series that were stored although they exceed the limit.
     SeriesRejected,
     SeriesBeyondLimit,
     RetentionChange,
     /// A sample that a read has rightly left out, since a retention rule hides it.
     HiddenSampleAbsent,
-    /// A sample that was read after the rule that hid it was taken back.
+    /// A sample was read again after the retention rule that hid it was changed or removed.
     HiddenSampleBack,
-    /// A sample past its rule that was read because its window did not exist.
+    /// A raw sample was read after its retention had passed, because it was not downsampled yet.
     RawSampleAwaitsWindow,
     ExpiredBytesFreed,
     Backfill,
     BucketRequest,
     ObjectUploaded,
     ObjectCollected,
-    /// A replica has looked for the mark of an object that was being collected.
+    /// A replica that adopted an object has checked for the object's mark while garbage collection
+    /// was deleting the object.
     AdoptionRaced,
     ClaimForgotten,
     TombstonesCleaned,
-    /// A download from the bucket that was begun or canceled, and one that has ended its use.
+    /// A download from the bucket was begun or canceled. `Downloaded` counts the runs that
+    /// downloaded everything, and then restarted without the bucket.
     Download,
     Downloaded,
     /// A data directory that was rebuilt from the bucket.
     Attach,
-    /// Attaching has listed several candidates, and the operator has named the original.
+    /// `bucket attach` found several data directories that it could rebuild, and the operator chose
+    /// the original.
     CandidateChosen,
     Clone,
     SlowRequest,
@@ -124,10 +130,10 @@ pub enum Event {
     ConvergedWithoutRepair,
 }
 
-/// Figures of a run, for people.
+/// What has happened in one run, or in several.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// A hash over every step: the same for the same seed.
+    /// A hash of every step of the run. The same seed always gives the same hash.
     pub trace: u64,
     /// Steps of the scheduler.
     pub polls: u64,

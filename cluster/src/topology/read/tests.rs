@@ -8,7 +8,7 @@ fn three_nodes() -> Topology {
     Topology::new(&placement(&["a", "b", "c"], 12, 3)).unwrap()
 }
 
-/// Each part as `primary+seconds: shards`.
+/// Formats each part of a plan as `primary+second replicas: shards`, such as `a+c: [0, 2]`.
 fn shown(plan: &ReadPlan) -> Vec<String> {
     let part = |part: &ReadPart| {
         let nodes: Vec<&str> =
@@ -46,7 +46,7 @@ fn single_replica_reads_stay_local() {
     for level in [ReadLevel::None, ReadLevel::One] {
         let plan = read_plan(&three_nodes(), level, "b", &|_| true).unwrap();
         assert_eq!(shown(&plan), ["b: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]"]);
-        // A coordinator without data spreads them.
+        // A coordinator that stores no shard spreads the read over all nodes.
         assert_eq!(read_plan(&three_nodes(), level, "x", &|_| true).unwrap().parts.len(), 3);
     }
     let standalone = Topology::standalone("m3db_local", 64);

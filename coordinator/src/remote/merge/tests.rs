@@ -62,7 +62,7 @@ fn copies_of_stretches_of_a_series_give_the_series() {
         let wanted = part(&|ms| one.contains(&ms) || other.contains(&ms));
         let found = merged(first, later, true);
 
-        // A stale marker is not equal to itself.
+        // Compares as text, because a stale marker is a NaN, which is not equal to itself.
         assert_eq!(format!("{found:?}"), format!("{wanted:?}"), "{one:?} {other:?}");
     }
 }

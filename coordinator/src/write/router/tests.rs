@@ -1,5 +1,5 @@
-//! The router finds the same owner as the shard map does, and sends an ordinal only if it is that
-//! of the record's series.
+//! The router sends each sample to the core that the shard map names. It sends an ordinal instead
+//! of labels only if the ordinal belongs to the sample's series.
 
 mod replicas;
 mod sharing;
@@ -48,7 +48,7 @@ impl Router {
         Self::new(self.namespace, Rc::clone(&self.layout), self.limits, Arc::clone(&self.routes))
     }
 
-    /// The entries of the table, without those for the tags of slots.
+    /// The number of series in the routing table. Each slot has one more entry there, for its tag.
     fn series_count(&mut self) -> usize {
         self.table().len().saturating_sub(self.slots.len())
     }
@@ -58,7 +58,7 @@ fn learn(router: &mut Router, slot: u16, share: &Share, learned: &[LearnedSeries
     router.learn(&Rc::clone(router.layout()), (slot, share.round), &share.unresolved, learned);
 }
 
-/// How many samples of a share name their series by ordinal.
+/// How many samples in `shares` name their series by ordinal instead of by labels.
 fn known(shares: &[Share]) -> usize {
     let samples = shares.iter().flat_map(|share| share.samples.as_slice());
     samples.filter(|sample| sample.series.to_ordinal().is_some()).count()
@@ -119,7 +119,7 @@ fn known_series_reach_their_cores_if_tags_share_a_bucket() {
 struct Cores {
     router: Router,
     stores: Vec<NamespaceStore>,
-    /// Requests of which every series was known.
+    /// The number of requests in which the router knew every series.
     whole: usize,
 }
 
@@ -191,7 +191,7 @@ fn known_series_are_sent_by_ordinal() {
         assert_eq!(cores.write(&request), 0);
         assert_eq!(cores.write(&request), 5000);
 
-        // In another order they are found by the look-up.
+        // In another order, the series are still found in the routing table.
         request.samples.as_mut_slice().reverse();
         assert_eq!(cores.write(&request), 5000);
         assert_eq!(cores.whole, 2);
@@ -261,14 +261,15 @@ fn ordinals_reported_after_a_reset_are_ignored() {
     learn(router, 0, &shares[0], &reported);
     assert_eq!(known(&router.split(&request, vec![true]).shares), 0);
 
-    // The entries exist again, but their numbers belong to other series.
+    // The table has entries at the same positions again, but they belong to other series.
     router.routes.clear(|_| true);
     let others = batch(1000, 'b');
     router.split(&others, vec![true]);
     learn(router, 0, &shares[0], &reported);
     assert_eq!(known(&router.split(&others, vec![true]).shares), 0);
 
-    // The entries are the same again, but the ordinals are from before all was forgotten.
+    // The table has the same series again, but the reported ordinals are from before it was
+    // cleared.
     router.routes.clear(|_| true);
     assert_eq!(known(&router.split(&request, vec![true]).shares), 0);
     learn(router, 0, &shares[0], &reported);
@@ -278,7 +279,8 @@ fn ordinals_reported_after_a_reset_are_ignored() {
     assert_eq!(known(&router.split(&request, vec![true]).shares), reported.len());
 }
 
-/// An owner may not free anything while a write is in progress, however often it requests that.
+/// A core must not free series while an earlier write is in progress, however often it asks the
+/// router to forget their ordinals.
 #[test]
 fn whoever_asks_to_forget_waits_for_all_earlier_writes() {
     let mut router = router(2);
@@ -290,7 +292,8 @@ fn whoever_asks_to_forget_waits_for_all_earlier_writes() {
     assert!(router.forget(Some(1), None).is_empty());
 }
 
-/// What is left of ordinals when an owner may give them up.
+/// Cores evict series between writes, which invalidates ordinals. Every sample must still reach its
+/// own series.
 #[test]
 fn evicted_series_are_learned_again() {
     let mut random = Random::or_seed("evicted_series_are_learned_again", 5);
@@ -320,7 +323,7 @@ fn evicted_series_are_learned_again() {
             drop(store.end_eviction());
         } else if random.below(3) == 0 {
             store.begin_eviction();
-            // Samples arrive by ordinals from before while series move.
+            // Samples arrive with their old ordinals while the eviction is moving series.
             store.collect(random.below(100) as u32);
             cores.write(&request);
             cores.stores.iter_mut().for_each(|store| while store.collect(100) {});
@@ -378,7 +381,8 @@ fn every_sample_lands_in_its_series_whatever_senders_change() {
     }
 }
 
-/// As with a label that has a new value in every sample, on a node that is at its limit of series.
+/// A node at its series limit keeps getting new series, as when a label has a new value in every
+/// sample. The router must not remember all of the rejected series.
 #[test]
 fn series_that_are_rejected_do_not_pile_up() {
     let mut cores = Cores::new(1);
@@ -394,7 +398,7 @@ fn series_that_are_rejected_do_not_pile_up() {
         (reported.counts.accepted, cores.router.series_count())
     };
 
-    // The same ones again and again are no reason to forget anything.
+    // Repeating the same rejected series must not make the router forget any series.
     let rejected = batch(10_000, 'b');
     assert!((0..30).all(|_| offer(&rejected) == (0, 11_000)));
 

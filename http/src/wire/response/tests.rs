@@ -1,11 +1,12 @@
-//! Responses that are not quite right, and those that have no clear meaning.
+//! Parsing of HTTP responses that are slightly malformed, or ambiguous.
 
 use super::*;
 
 const OK: &str = "HTTP/1.1 200 OK\r\n";
 const CHUNKED: &str = "Transfer-Encoding: chunked\r\n";
 
-/// The body and whether the connection can be reused, if the server sends single bytes.
+/// Parses `response` one byte at a time. Returns the body, and whether the connection can be
+/// reused.
 fn read(response: &str) -> Result<(String, bool), ResponseError> {
     let mut reader = ResponseReader::default();
     let mut bytes = response.as_bytes().chunks(1);

@@ -40,7 +40,8 @@ fn addresses(all: &[&str]) -> NameServerReply {
     Records(all.iter().map(|address| Record::Address(address.parse().unwrap())).collect())
 }
 
-/// The addresses of a host or the error, and the whole seconds that it took.
+/// Resolves `host` with the timeout `most`. Returns the addresses or the error as text, and the
+/// whole seconds that the lookup took.
 async fn timed(host: &str, most: Duration) -> (String, u64) {
     let begun = time::now();
     let text = match resolve(&format!("{host}:80"), most).await {
@@ -67,7 +68,8 @@ fn a_name_has_one_lookup_at_a_time_and_an_address_needs_none() {
         }
         assert_eq!(server.take_requests(), []);
 
-        // Callers that give up start no further lookup: A and AAAA have two attempts each.
+        // Callers that time out start no further lookup. The one lookup sends four requests: two
+        // attempts each for A and AAAA.
         server.set_zone(|_, _| Silence);
         for _ in 0..9 {
             let text = "cannot resolve \"new.test:80\": the lookup has not finished within 1s";
@@ -327,12 +329,12 @@ fn a_dead_first_server_delays_only_new_names_and_only_once() {
         assert_eq!(all().await, vec![("10.1.0.1".to_owned(), 5); 200]);
         assert_eq!(all().await, vec![("10.1.0.1".to_owned(), 0); 200]);
 
-        // The lookups of those names still run.
+        // The 200 lookups above are still waiting for the first server, and must not delay these.
         assert_eq!(timed("listed.test", SECOND).await, ("10.1.0.9".to_owned(), 0));
         assert_eq!(timed("localhost", SECOND).await, ("127.0.0.1 ::1".to_owned(), 0));
         assert_eq!(timed("another", 10 * SECOND).await, ("10.1.0.1".to_owned(), 5));
 
-        // A lookup that outlasts its caller serves the next one.
+        // A lookup continues after its caller has timed out, and the next caller gets its result.
         assert!(timed("late", 2 * SECOND).await.0.contains("has not finished"));
         time::sleep(4 * SECOND).await;
         assert_eq!(timed("late", 2 * SECOND).await, ("10.1.0.1".to_owned(), 0));
@@ -351,12 +353,13 @@ fn discovery_tells_missing_records_from_a_failure_for_each_type() {
     ];
 
     simulate("nameserver 10.0.0.2\nsearch corp.test\n", async move |server, _| {
-        // What was found for a name before affects its next lookup.
+        // Each case uses a new name, because a name's earlier result affects its next lookup.
         let mut names = (0..).map(|number| format!("_app._tcp.svc{number}"));
         for record in &all {
             let others = Records(all.iter().filter(|other| *other != record).cloned().collect());
             let everything = Records(all.to_vec());
-            // The replies for the name itself and for the name in the domain, and the result.
+            // Each case has the reply for the plain name, the reply for the name with the search
+            // domain, and the expected result.
             for (plain, in_domain, expected) in [
                 (everything.clone(), Silence, Some(vec![record.clone()])),
                 (NoSuchName, everything.clone(), Some(vec![record.clone()])),
@@ -468,12 +471,14 @@ fn a_server_without_edns_is_asked_again_and_foreign_responses_are_ignored() {
                 let (received, mut response) = socket.recv_from(Vec::with_capacity(512)).await;
                 let client = received.unwrap().1;
                 let has_edns = response[11] == 1;
-                // Consul leaves out the records beyond this size.
+                // A query with EDNS must offer 4096 bytes, since Consul leaves out the records that
+                // do not fit.
                 assert!(!has_edns || response[response.len() - 8..][..2] == 4096_u16.to_be_bytes());
-                // FORMERR or NXDOMAIN.
+                // The response is FORMERR to a query with EDNS, and otherwise NXDOMAIN.
                 response[2..4].copy_from_slice(&[0x81, if has_edns { 0x81 } else { 0x83 }]);
 
-                // Responses with SERVFAIL, which have another ID or another name.
+                // First sends two SERVFAIL responses that must be ignored: one has a wrong ID, and
+                // one a wrong name.
                 for changed in [0, 13] {
                     let mut foreign = response.clone();
                     foreign[changed] ^= 1;
@@ -493,7 +498,8 @@ fn a_server_without_edns_is_asked_again_and_foreign_responses_are_ignored() {
 #[test]
 fn a_closed_port_fails_without_a_timeout() {
     on_each(|_| async {
-        // A connected socket takes no datagram from others, and keeps its port from other tests.
+        // A connected UDP socket rejects datagrams from other senders, so it acts as a closed port
+        // that no other test can take.
         let other = UdpSocket::bind("127.0.0.1:0".parse().unwrap(), Options::default()).unwrap();
         let taken = UdpSocket::connect(other.local_addr()).unwrap();
         let response = exchange::ask(taken.local_addr(), "db.test", RecordType::A, WITH_EDNS).await;

@@ -5,12 +5,13 @@ use crate::soak::node::items;
 use serde_json::Value;
 use std::sync::Mutex;
 
-/// They must be notified once, and never resolve.
+/// The alerts that must be notified exactly once, and never resolve.
 const ALWAYS_FIRING: [&str; 2] = ["AlwaysFiring", "TenantAlwaysFiring"];
-/// It must fire and resolve once in each period.
+/// The alert that must fire and resolve once in each [`PERIOD_S`].
 const PERIODIC: &str = "Periodic";
 const PERIOD_S: f64 = 360.0;
-/// The bundled heartbeat, and the alerts that the short-lived pods and the machine may cause.
+/// The other alerts that may fire: the bundled heartbeat, and alerts that the short-lived pods or a
+/// machine without `io_uring` cause.
 const HARMLESS: [&str; 3] = ["M3ringHeartbeat", "M3ringSeriesChurn", "M3ringWithoutIoUring"];
 
 #[derive(Default)]

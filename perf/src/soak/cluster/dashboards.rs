@@ -8,7 +8,8 @@ use std::path::Path;
 const FIRST_AFTER_S: f64 = 60.0;
 const REFRESH_EVERY_S: f64 = 20.0;
 const STEP_S: i64 = 15;
-/// The longer one reaches into downsampled data and the bucket.
+/// The time ranges of the dashboards. The longer range reaches into downsampled data and the
+/// bucket.
 const RANGES_S: [i64; 2] = [900, 3600];
 /// The panels that are queried at once.
 const CONNECTIONS: usize = 24;

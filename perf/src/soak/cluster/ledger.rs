@@ -1,8 +1,8 @@
 //! Senders that know which of their samples were acknowledged, and read them back.
 //!
-//! A sample's value follows from its series and its time, so a ledger only has times. A sender
-//! repeats a write until it is acknowledged, and reads between two writes: what it reads must be
-//! exactly its ledger, less what has expired.
+//! A sample's value is computed from its series and its timestamp, so a sender's ledger records
+//! only timestamps. A sender repeats a write until it is acknowledged, and reads only between two
+//! writes. So a read must return exactly the samples in the ledger, except those that have expired.
 
 use super::{Cluster, PROBLEMS_SETTLE_S, TENANTS};
 use crate::client::Connection;
@@ -12,26 +12,30 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The rules in `perf/soak` count them.
+/// The number of senders. The rules in `perf/soak` expect this number.
 pub(super) const SENDERS: usize = 12;
 const SERIES: i64 = 8;
 const WRITE_EVERY_S: f64 = 3.0;
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// One write in so many also has a late sample, and one in so many is followed by a check.
+/// Every this many writes, a write also has a late sample. [`CHECK_EVERY`] is the same for reading
+/// the samples back.
 const LATE_EVERY: usize = 70;
 const CHECK_EVERY: usize = 40;
 /// A sender's series are replaced this often. It is a multiple of [`WINDOW_S`].
 const POD_LIFE_S: i64 = 240;
 
-/// The retentions of raw samples: of the namespace, the second tenant, and the rule for `dev`.
+/// The retention of raw samples for each tenant. The first tenant has the namespace's retention,
+/// and the second its own. A retention rule gives `dev` series [`DEV_RETENTION_S`] instead.
 const TENANT_RETENTIONS_S: [i64; 2] = [20 * 60, 15 * 60];
 const DEV_RETENTION_S: i64 = 8 * 60;
-/// A sample may expire this much earlier, while it is being read, or this much later.
+/// A sample may be missing this long before its retention ends, since it can expire during the
+/// read. It may still be visible [`EXPIRES_LATE_S`] after the end.
 const EXPIRES_EARLY_S: i64 = 5;
 const EXPIRES_LATE_S: i64 = 300;
 
 const WINDOW_S: i64 = 60;
-/// The ages of the windows that must exist, unless one has just got a late sample.
+/// The ages at which a downsampled window must have its value, unless the window has just received
+/// a late sample.
 const WINDOW_AGES_S: std::ops::Range<i64> = 3 * 60..26 * 60;
 const RECOMPUTED_WITHIN_S: i64 = 90;
 
@@ -56,13 +60,13 @@ impl Key {
 type Found = BTreeMap<Key, f64>;
 
 struct Ledger {
-    /// When the samples of each time were acknowledged.
+    /// For each sample timestamp, the time at which its write was acknowledged.
     acknowledged_s: BTreeMap<i64, i64>,
     retention_s: i64,
 }
 
 impl Ledger {
-    /// Compares the raw samples that a read has found, which ended at `now_s`.
+    /// Compares the raw samples that a read has `found` with the ledger. The read ended at `now_s`.
     fn check_samples(&self, found: &Found, now_s: i64) -> Result<(), String> {
         let kept = self.acknowledged_s.range(now_s - self.retention_s + EXPIRES_EARLY_S..);
         let mut kept = kept.flat_map(|(time_s, _)| Key::all_at(*time_s));
@@ -109,7 +113,7 @@ struct Sender<'a> {
     tenant: &'static str,
     env: &'static str,
     ledger: Ledger,
-    /// A node and the connection to it, which is kept while it works.
+    /// The sender's current node and its connection, which is reused until it fails.
     link: Option<(usize, Connection)>,
 }
 
@@ -128,7 +132,8 @@ pub(super) fn send_and_check(cluster: &Cluster, number: usize) {
 
     let delay_s = WRITE_EVERY_S * number as f64 / SENDERS as f64;
     cluster.repeat(delay_s, WRITE_EVERY_S, |turn| {
-        // The senders are out of step with each other.
+        // The offset keeps the senders from all sending late samples, or all checking, at the same
+        // time.
         let turn = turn + 7 * number;
         let now_s = now_s() as i64;
         let late_s = turn.is_multiple_of(LATE_EVERY).then(|| now_s - 60 - (turn * 11 % 360) as i64);
@@ -170,7 +175,7 @@ impl Sender<'_> {
         self.ledger.acknowledged_s.extend(times_s.iter().map(|time_s| (*time_s, now_s() as i64)));
     }
 
-    /// Sends one request. The error is `None` if the restart explains it.
+    /// Sends one request. The error is `None` if the rolling restart explains the failure.
     fn send(&mut self, samples: &Samples) -> Result<(), Option<String>> {
         let cluster = self.cluster;
         let kept = self.link.take();
@@ -234,7 +239,8 @@ mod tests {
         Ledger { acknowledged_s: times_s.iter().map(|s| (*s, *s)).collect(), retention_s: 600 }
     }
 
-    /// The values of the first time of each pair, at the second.
+    /// A read result that has, for each pair `(from, at)`, the values written for `from` at the
+    /// timestamp `at`.
     fn found(pairs: &[(i64, i64)]) -> Found {
         let moved = |&(from_s, time_s): &(i64, i64)| {
             Key::all_at(from_s).map(move |key| (Key { time_s, ..key }, key.value()))

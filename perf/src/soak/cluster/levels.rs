@@ -10,12 +10,14 @@ use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
 const WATCH_EVERY_S: f64 = 20.0;
-/// The run is divided into so many parts, of which the first is for warming up.
+/// The number of equal parts into which the run is divided. The first part is the warm-up.
 const PARTS: usize = 6;
-/// Retentions of up to 30 minutes must have passed before the last two parts.
+/// The shortest run in which growth is checked. Retentions of up to 30 minutes must have passed
+/// before its last two parts.
 const GROWTH_SECONDS_MIN: u64 = 40 * 60;
 
-/// In the order of [`measure_node`]. The last one grows until all retentions have passed.
+/// The figures of a node, in the order of [`measure_node`]. The number of files grows until all
+/// retentions have passed.
 const OF_NODE: [Figure; 5] = [
     Figure("resident MiB", 1.5, 40.0),
     Figure("threads", 1.2, 8.0),
@@ -23,7 +25,8 @@ const OF_NODE: [Figure; 5] = [
     Figure("tasks", 1.3, 50.0),
     Figure("files", 1.4, 100.0),
 ];
-/// Unless one node has counted each of these, the run has not tested what it is meant to.
+/// Counters that must each be above zero on some node. Otherwise the run has not tested what it is
+/// meant to.
 const ACTIVITIES: [&str; 4] = [
     "m3ring_flushes_total",
     "m3ring_expired_bytes_total",
@@ -106,7 +109,7 @@ fn check_status(node: &Node, login: &str) -> Result<(), String> {
 
 /// The number of keys, and the revision.
 fn measure_etcd(etcd: &Target) -> Result<Row, String> {
-    // From the key of one zero byte, in Base64, to the same one means all keys.
+    // In etcd, the range from `\0` to `\0` (`AA==` in Base64) means all keys.
     let all = json!({ "key": "AA==", "range_end": "AA==", "count_only": true });
     let target = Target { path: "/v3/kv/range".to_owned(), ..etcd.clone() };
     let response = node::post(&target, "", &all)?;

@@ -5,16 +5,18 @@ use super::{Cluster, PROBLEMS_SETTLE_S};
 use crate::soak::{node, now_s};
 
 const CHECK_EVERY_S: f64 = 60.0;
-/// Newer samples may still be on their way, and in the first ones not all senders have begun.
+/// The checks leave out samples newer than this, which may still be on their way. They also leave
+/// out the first `WARM_UP_S` of the run, in which not all senders have begun.
 const DELAY_S: i64 = 120;
 const WARM_UP_S: i64 = 90;
-/// Within the retention of every series that is checked.
+/// The longest range that is checked. It is within the retention of every checked series.
 const RANGE_MAX_S: i64 = 300;
 
 struct Expected {
     selector: &'static str,
     interval_s: f64,
-    /// `None` for the nodes' own targets, which are down and move during the restart.
+    /// The value that every sample must have. It is `None` for the scrapes of the nodes themselves,
+    /// which fail and move to other nodes during the restart.
     value: Option<usize>,
 }
 
@@ -25,7 +27,8 @@ const EXPECTED: [Expected; 4] = [
     Expected { selector: "up{job=\"m3ring\"}", interval_s: 15.0, value: None },
 ];
 
-/// Prometheus has these series itself, and writes them to the cluster.
+/// Queries of series that Prometheus both stores and writes to the cluster, so that their results
+/// can be compared.
 const RELAYED: [&str; 3] = [
     "sum(count_over_time(http_requests_total{job=\"relayed\"}[RANGE]))",
     "max(max_over_time(http_requests_total{job=\"relayed\"}[RANGE]))",
@@ -81,7 +84,8 @@ fn check_series(
     Ok(())
 }
 
-/// Fails if a turn is missing or was taken twice. `is_excused` gets the time at which a gap begins.
+/// Fails if a sample is missing or duplicated in a series that should have one every `interval_s`.
+/// A gap is allowed if `is_excused` accepts the time at which it begins.
 fn check_intervals(
     times_s: &[f64],
     end_s: f64,

@@ -6,12 +6,12 @@ use crate::soak::{now_s, replace_file};
 use serde_json::{Value, json};
 use std::path::Path;
 
-/// A rule in `perf/soak` counts them.
+/// The number of pods. A rule in `perf/soak` expects this number.
 const PODS: u64 = 20;
 const POD_SERIES: u64 = 90;
 const REPLACE_EVERY_S: u64 = 3;
 
-/// Counters that grow with the time.
+/// The metrics page of a pod: counters whose values are proportional to the Unix time.
 pub(super) fn exposition() -> Response {
     let now_s = now_s() as u64;
     let line = |number: u64| {

@@ -1,7 +1,8 @@
 //! An S3 server in memory, whose clock can be set.
 //!
-//! Garbage collection goes by the clock of the storage, so with a real server no object would ever
-//! be old enough. It has one bucket, checks no signature, and takes no multipart upload.
+//! Garbage collection uses the clock of the S3 server, so with a real server no object would become
+//! old enough during the test. This server has one bucket, checks no signatures, and supports no
+//! multipart uploads.
 
 use crate::soak::listener::{Request, Response};
 use jiff::fmt::rfc2822::DateTimePrinter;

@@ -9,7 +9,7 @@ use std::fmt::Debug;
 
 const MEMORY_MAX: usize = 1 << 20;
 
-/// One for each way in which a partial can look.
+/// One query for each form that a partial result can have.
 const QUERIES: [&str; 14] = [
     "m_total",
     "timestamp(m_total)",
@@ -107,7 +107,7 @@ fn partial(fragment: &Fragment, random: &mut Random) -> Partial {
     eval.finish()
 }
 
-/// The result, with the bits of all floats.
+/// Evaluates `plan` from `partials`, and formats the result so that floats can be compared exactly.
 fn result(plan: &Plan, partials: Vec<Vec<Partial>>) -> String {
     let mut evaluation = Evaluation::new(plan.clone(), partials);
     loop {
@@ -149,8 +149,8 @@ fn partials_of_other_nodes_give_the_same_result() {
     }
 }
 
-/// A message whose bytes were changed, cut or repeated is rejected, or is another message: nothing
-/// panics, and nothing takes more memory than allowed.
+/// A message whose bytes were changed, cut or repeated is either rejected or decoded as another
+/// valid message. Nothing panics, and nothing takes more memory than allowed.
 #[test]
 fn corrupt_messages_do_no_harm() {
     let mut random = Random::or_seed("corrupt_messages_do_no_harm", 9);
@@ -204,14 +204,14 @@ fn a_list_that_claims_to_be_long_takes_no_memory() {
     assert_eq!(error, WireError::Malformed("length"));
 }
 
-/// Every number that stands for a variant of `T`.
+/// Lists each variant of `T` with the number that encodes it, such as `0 Sum, 1 Avg`.
 fn numbered<T: Wire + Debug>() -> String {
     let variant = |number: u8| T::read(&mut Reader::new(&[number], 0)).ok();
     let all = (0..=u8::MAX).filter_map(|number| Some(format!("{number} {:?}", variant(number)?)));
     all.collect::<Vec<_>>().join(", ")
 }
 
-/// Nodes of different versions talk to each other. Lines here may be extended, but never changed.
+/// Nodes of different versions exchange these numbers. Variants may be added, but never renumbered.
 #[test]
 fn numbers_never_change() {
     assert_eq!(

@@ -1,4 +1,4 @@
-//! A group under one leader.
+//! Evaluation of a group whose leader does not change.
 
 use m3_metric::{MatchOp, Matcher};
 use serde_json::json;
@@ -47,7 +47,7 @@ fn rules_run_together_unless_they_read_their_group_or_have_failed() {
 
 #[test]
 fn a_rule_that_becomes_slow_has_its_own_time_and_leaves_its_batch() {
-    // The first time lets the batch finish, and the second cancels it.
+    // At 200 ms the slow rule's batch still finishes. At 2000 ms the batch is canceled.
     for slow_ms in [200, 2000] {
         let world = World::new(&["x 1 2 3 4"]);
         let group = group(

@@ -1,4 +1,5 @@
-//! Compares what groups are charged with what they allocate, and counts their work between pauses.
+//! Compares the memory that is charged to groups with the memory that they allocate, and counts
+//! their allocations between two pauses.
 
 use m3_metric::value::Element;
 use m3_testing::heap::{self, Measurement};
@@ -9,12 +10,13 @@ use crate::memory::{Owner, Pool};
 use crate::template::{Template, parsing_bytes};
 
 const POOL_BYTES: usize = 16 << 20;
-/// What is not charged: one expansion, and the alerts that are sent between two pauses.
+/// The memory that a group may use without being charged: one template expansion, and the alerts
+/// that are sent between two pauses.
 const SLACK_BYTES: usize = 512 << 10;
 const ALLOCATIONS_PER_SLICE_MAX: u64 = 12_000;
 const LONG_OUTPUT: &str = r#"'{{ range 60 }}{{ printf "%1000s" "" }}{{ end }}'"#;
 
-/// Gives every query new series, and keeps nothing.
+/// A backend that returns new series for every query, and stores nothing.
 struct Source {
     series: Cell<usize>,
     next_id: Cell<usize>,
@@ -34,7 +36,8 @@ impl Source {
         }
     }
 
-    /// Ends a slice of the group's work, and runs `work` outside of any.
+    /// Asserts that the group has not allocated too often since its last pause. Then runs `work`,
+    /// whose allocations do not count against the group.
     fn between_slices<T>(&self, work: impl FnOnce() -> T) -> T {
         let count = self.heap.usage().allocations - self.allocations_at_pause.get();
         assert!(count <= ALLOCATIONS_PER_SLICE_MAX, "{count} allocations without a pause");
@@ -81,7 +84,7 @@ fn pool() -> Arc<Pool> {
     Pool::new("alerts", POOL_BYTES, |_| true)
 }
 
-/// The group of a new tenant of `results`.
+/// A group that belongs to a new tenant, whose account is in the pool `results`.
 pub(super) fn group_in(results: &Arc<Pool>, keys: &str) -> GroupState {
     let accounts = Accounts {
         results: results.open_account(Owner::Tenant),

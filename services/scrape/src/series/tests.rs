@@ -1,4 +1,4 @@
-//! What each of a target's responses stores, given those before it.
+//! Which series and stale markers each scrape of a target stores, given the scrapes before it.
 
 use super::*;
 use m3_formats::DecodeLimits;
@@ -18,7 +18,8 @@ const NO_LIMITS: Limits = Limits {
     histogram_schema: i8::MAX,
 };
 
-/// Lines are separated by commas. `down` is a request that fails.
+/// Parses a metrics page whose lines are separated by commas. The page `down` stands for a failed
+/// request.
 fn parse(page: &str) -> Parsed {
     if page == "down" {
         return Parsed { error: Some(ScrapeError::Status(503)), ..Parsed::default() };
@@ -37,8 +38,8 @@ fn parse(page: &str) -> Parsed {
     Parsed { pieces: vec![piece], hash, error }
 }
 
-/// For each response: the stored series, with `+` if they are new and `-` for a stale marker, and
-/// `!` if the scrape fails.
+/// Scrapes `pages` in order, and describes what each scrape stores: `a` is a sample of a known
+/// series, `+a` of a new series, and `-a` a stale marker. `!` means that the scrape failed.
 fn run(pages: &[&str], limits: Limits, tracks_timestamps: bool) -> Vec<String> {
     let key = FingerprintKey::random();
     let up = Labels::from_pairs([("__name__", "up")]).unwrap();
@@ -68,7 +69,7 @@ fn new_series_are_told_from_known_ones_and_ended_ones_get_one_marker() {
         (&["a 1, b 1", "b 1, a 1"], &["+a +b", "a b"]),
         (&["a 1, b 1", "a 1, c 1", "a 1, c 1"], &["+a +b", "+c -b a", "a c"]),
         (&["a 1", "b 1", "a 1"], &["+a", "+b -a", "+a -b"]),
-        // Another spelling of the same labels ends nothing.
+        // The same labels in another order cause no stale marker.
         (&["a{x=\"1\",y=\"2\"} 1", "a{y=\"2\",x=\"1\"} 1"], &["+a", "+a"]),
         (&["a 1, a 2, up 0", "a 1, a 2, up 0"], &["+a", "a"]),
         (&["a 1", "down", "down", "a 1"], &["+a", "-a !", "!", "a"]),

@@ -19,7 +19,7 @@ fn some_series() -> Vec<Series> {
     series
 }
 
-/// The page that is named by the error of reading everything.
+/// Reads a whole corrupt file, and returns the page that the error names.
 async fn corrupt_page(dir: &Path, namespace: NamespaceId, name: &BlockName) -> u64 {
     match read_all(dir, namespace, name).await {
         Err(BlockError::Corrupt { page }) => page,
@@ -115,8 +115,8 @@ fn pages_in_the_wrong_place_are_found() {
     });
 }
 
-/// What was written under one name is not served under another: not as a later volume, which would
-/// bring old values back, and not in another block, core or namespace.
+/// A renamed file is rejected. It must not be served as a later volume, which would bring old
+/// values back, or as a file of another block, core or namespace.
 #[test]
 fn a_file_with_another_name_is_found() {
     on_each(|| async {
@@ -147,7 +147,7 @@ fn a_file_with_another_name_is_found() {
     });
 }
 
-/// A file whose pages are as they were written, by another program.
+/// The file has valid checksums, but a later version of m3ring wrote it.
 #[test]
 fn a_later_version_is_reported() {
     on_each(|| async {

@@ -11,12 +11,12 @@ use crate::stamps::DeletionScope;
 use crate::tombstones::Deletion;
 use m3_io::{JoinHandle, spawn_join};
 
-/// A sample, ordered as it is ranked.
+/// A sample. Of two samples with the same series and timestamp, the greater `Value` wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Value {
     stamp_ms: i64,
     bits: u64,
-    /// The count of a histogram.
+    /// The count of a histogram, or `None` for a float.
     count: Option<u8>,
     start_ms: i64,
 }
@@ -54,7 +54,7 @@ fn event(random: &mut Random, times: i64, has_starts: bool) -> Event {
     Event::Write((0..len).map(one).collect())
 }
 
-/// What counts after these events, whatever their order.
+/// The samples that a replica must have after these events, in whatever order they arrive.
 fn outcome(events: &[Event]) -> Values {
     let mut all = Values::new();
     for event in events {
@@ -117,7 +117,8 @@ struct Replica {
 }
 
 impl Replica {
-    /// No log is ever released, so a restart also replays samples that are flushed or deleted.
+    /// Starts a replica. Its commit log is never truncated, so a restart also replays samples that
+    /// were flushed or deleted.
     async fn start(dir: TempDir) -> Self {
         let retention = Span::from_s(48 * 3600);
         let block = Span::from_s(7200);
@@ -204,7 +205,8 @@ impl Replica {
         tombstones::write(&dir, NAMESPACE, &each).await.unwrap();
     }
 
-    /// Takes an event, perhaps while it flushes, and then does some of what nodes do by themselves.
+    /// Applies an event, sometimes during a flush, and then runs a random part of a node's
+    /// background work.
     async fn live(mut self, event: &Event, flusher: &Flusher, random: &mut Random) -> Self {
         let is_flushing = random.below(5) == 0;
         if is_flushing {
@@ -232,7 +234,7 @@ impl Replica {
         self
     }
 
-    /// All that it has, as another replica gets it.
+    /// All samples of the replica, in the form in which they are sent to another replica.
     async fn packed(&self) -> PackedSeries {
         let all = Matchers::compile(&[]).unwrap();
         let QueryStart { series, volumes, .. } = find(&self.store, &all, EVER);
@@ -278,7 +280,8 @@ fn replicas_converge_in_any_order_of_arrival() {
         let mut random = Random::new("the_order_of_arrival");
         let flusher = flusher();
 
-        // With the most times, out-of-order samples are folded.
+        // With 600 distinct timestamps, there are enough out-of-order samples to be folded in
+        // memory.
         for times in [4, 10, 10, 30, 30, 600] {
             let events: Vec<_> = (0..25).map(|_| event(&mut random, times, false)).collect();
             let mut replica = Replica::start(TempDir::in_memory("replica")).await;
@@ -318,7 +321,8 @@ fn replicas_that_store_what_the_other_reads_become_equal() {
             let merged = united(&[&of_a, &of_b]);
             assert_same(&united(&[&of_b, &of_a]), &merged);
 
-            // A run of starts covers the samples between its own, so starts may need more rounds.
+            // A run of equal start timestamps also covers the samples between its own samples, so
+            // replicas with start timestamps may need several exchanges to converge.
             for _ in 0..if has_starts { 5 } else { 1 } {
                 a.write(&b.values().await);
                 b.write(&a.values().await);

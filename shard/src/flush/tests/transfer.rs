@@ -1,4 +1,5 @@
-//! Block files go to a node with other cores and other volume numbers, whole or in part.
+//! Transfers of block files, whole or for some shards, to a node that has a different number of
+//! cores and different volume numbers.
 
 use super::*;
 use crate::block::{self, BlockError, BlockFile, BlockName, PIECE_ALIGN};
@@ -71,7 +72,7 @@ fn some_shards_of_any_placement_arrive_and_every_core_finds_them() {
             (0..count).step_by(2).for_each(|shard| wanted.insert(shard));
 
             for file in list.iter() {
-                // As core 2 of 3 names its copies.
+                // The name that core 2 of 3 gives its copy of the file.
                 let name = BlockName { part: ShardRange { number: 2, of: 3 }, ..file.name };
                 let parts = &[ShardRange::ALL];
                 let target = (CopyTarget { dir: &dir, namespace: NAMESPACE, name, parts }, &wanted);

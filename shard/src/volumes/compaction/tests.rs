@@ -1,4 +1,5 @@
-//! Blocks last 10 ns here, and periods four blocks.
+//! Tests of which files are merged into periods. A block lasts 10 ns here, and a period four
+//! blocks.
 
 use super::*;
 use crate::block::{FinishedFile, Volume};
@@ -30,7 +31,7 @@ fn volumes(files: Vec<FinishedFile>) -> Volumes {
     volumes
 }
 
-/// The spans of all merges until `now_ns`, in their order.
+/// Runs all merges that are due at `now_ns`, and returns the time range of each, in order.
 fn merges(volumes: &mut Volumes, bytes_max: u64, now_ns: i64) -> Vec<Period> {
     let grid = PeriodGrid::new(Span(10), Span(400), Span(i64::MAX));
     let rules = PeriodRules { grid, bytes_max, ends_ns: (0, now_ns) };

@@ -1,4 +1,5 @@
-//! Inputs of `requests`: the pinned exchanges of all kinds, and more of the data requests.
+//! Seed inputs of the fuzz target `requests`: the pinned messages of every kind of request, and
+//! further requests that read or write samples.
 
 use super::{TS, put};
 use m3_coordinator::rpc::{

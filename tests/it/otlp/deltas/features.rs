@@ -195,7 +195,8 @@ fn writers_at_several_sites_add_up_and_copies_count_once() {
     assert_eq!(totals(&us), [600.0, 1.0, 3.0, 1.0]);
     assert_eq!(annotations(&us.client().instant("increase(orders_total[10m])", end_ms)), "");
 
-    // An export was retried at another site, and the sums of the two do not say what is in both.
+    // One export was retried at another site. The sites' sums do not show which points both have,
+    // so the query must warn.
     let alone = Site::started(&with_remotes(&[remote("eu", eu.addr, &json!({}))]));
     for host in ["a", "d"] {
         send_with(&mut alone.client(), &[], &[resource(&[("host.name", host)], &metrics)]);

@@ -19,10 +19,11 @@ const GRAPH_MS: (i64, i64) = (20 * MINUTE_MS, 50 * MINUTE_MS);
 #[derive(Clone, Copy, Debug)]
 struct Service {
     interval_ms: i64,
-    /// Whether they stamp whole intervals, as Micrometer does.
+    /// Whether the timestamps are multiples of the interval, as Micrometer's are.
     is_aligned: bool,
     replicas: i64,
-    /// The percentage of intervals with events. With `None`, each has one event per second.
+    /// The percentage of intervals that have events. With `None`, every interval has one event per
+    /// second.
     busy_percent: Option<u64>,
     /// Whether each replica is replaced once.
     restarts: bool,
@@ -36,11 +37,13 @@ impl Service {
         let mut events = 0;
 
         for replica in 0..self.replicas {
-            // Exports keep clear of the edges of windows, or else are exactly on them.
+            // Exports are either exactly on the edges of query ranges, or so far from them that
+            // jitter cannot move a point across an edge.
             let phase_ms = 5000 * random.below(self.interval_ms / 5000) + 1000 + 900 * replica;
             let mut start_ms = begin_ms + if self.is_aligned { 0 } else { phase_ms };
             let first_ms = start_ms;
-            // Prometheus extrapolates less for a counter that is close to zero.
+            // The cumulative counter starts at 1000, because Prometheus extrapolates less for a
+            // counter that is close to zero.
             let mut process = (start_ms, 1000);
 
             for number in 1..=HOUR_MS / self.interval_ms {
@@ -72,7 +75,8 @@ impl Service {
             }
         }
 
-        // Equal exports in one request would be those of two replicas.
+        // A request never has the same export twice, because the node would count that as two
+        // replicas instead of as a retry.
         while !requests.is_empty() {
             let mut batch: Vec<Value> = Vec::new();
             while batch.len() < 50 && !requests.is_empty() {
@@ -169,7 +173,8 @@ fn every_function_gives_the_graph_of_a_cumulative_counter_or_says_why_not() {
                     let query = call.replace('X', &format!("{name}_{kind}_total"));
                     graph(&mut client, &query, range_ms, 60)
                 });
-                // A series without any event so far is unknown.
+                // A delta series does not exist before its first event, so earlier steps are not
+                // compared.
                 let first_s = delta.values.keys().next().copied().unwrap_or(i64::MIN);
                 let known = cumulative.values.into_iter().filter(|(time_s, _)| *time_s >= first_s);
                 let cumulative = Graph { values: known.collect(), ..cumulative };
@@ -179,7 +184,8 @@ fn every_function_gives_the_graph_of_a_cumulative_counter_or_says_why_not() {
                     "{call} of {service:?} in {dialect}: {:?} against {:?}, {}",
                     delta.values, cumulative.values, delta.annotations
                 );
-                // Replicas that share a series change it once, and have one series.
+                // With deltas all replicas share one series, so functions that count series or
+                // their changes give other results.
                 let counts_series = ["count(", "sum(changes(", "sum(present_over_time(X[5m])"];
                 if service.replicas > 1 && counts_series.iter().any(|of| call.starts_with(of)) {
                     continue;

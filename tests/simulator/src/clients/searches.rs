@@ -5,8 +5,8 @@ use crate::{Event, now_ms, seconds};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// Lists the series of a namespace, or the label values of one `writer`, and validates them.
-/// Returns false if no response came.
+/// Lists the series of a namespace, or the `number` label values of one `writer`, and validates the
+/// list against the ledger. Returns false if no response came.
 pub(super) async fn search(actor: &mut Actor, namespace: Namespace, writer: Option<u32>) -> bool {
     if namespace == Namespace::Agg && !actor.enter_agg() {
         return true;
@@ -34,7 +34,7 @@ pub(super) async fn search(actor: &mut Actor, namespace: Namespace, writer: Opti
     response.is_some()
 }
 
-/// The ledger's numbers of the series in a response.
+/// The series that a search response lists, as the ledger numbers them: `writer << 16 | number`.
 fn series_in(response: &Value, writer: Option<u32>) -> BTreeSet<u32> {
     let number = |text: &Value| -> u32 {
         let parsed = text.as_str().and_then(|text| text.parse().ok());
@@ -47,8 +47,8 @@ fn series_in(response: &Value, writer: Option<u32>) -> BTreeSet<u32> {
     response["data"].as_array().expect("a search returns a list").iter().map(series).collect()
 }
 
-/// Deletes all samples of one series in up to three ranges. Each range goes from one sample to
-/// another, so none covers a block, and there are gaps between them.
+/// Deletes all samples of one series with up to three deletions. Each deletion begins and ends at a
+/// sample, so no deletion covers a whole block, and the time ranges have gaps between them.
 pub(super) async fn empty_series(actor: &mut Actor, namespace: Namespace) {
     let mut times = Vec::new();
     let mut series = 0;

@@ -1,7 +1,7 @@
 //! The operator: creates the database, and later stores the placement again and again.
 //!
-//! That moves no shard, but each time the version grows. So a node that is cut off from etcd
-//! coordinates with an older placement than its replicas have.
+//! Storing an unchanged placement moves no shard, but raises its version. So a node that is cut off
+//! from etcd coordinates requests with an older placement than the replicas have.
 
 use super::etcd::Behavior;
 use super::machine::{Machine, NAMESPACE, NODE_PORT, name_of};
@@ -12,7 +12,7 @@ use std::rc::Rc;
 pub(super) const NAMESPACES: &str = "/api/v1/services/m3db/namespace";
 pub(super) const PLACEMENT: &str = "/api/v1/services/m3db/placement";
 
-/// Creates placement and namespace, and waits until all nodes serve them.
+/// Creates the placement and the namespace, and waits until all nodes serve them.
 pub(super) async fn create(sim: &Simulation) {
     if sim.plan.has_bad_etcd {
         sim.etcd.set_all(Behavior::Losing { per_mille: 50 });
@@ -20,7 +20,7 @@ pub(super) async fn create(sim: &Simulation) {
 
     until("there is no database", async || {
         let node = sim.any_node();
-        // An attempt without a response may have done it.
+        // An earlier attempt may have created the database although it got no response.
         let known = node.get(NAMESPACES).await?;
         if known["registry"]["namespaces"][NAMESPACE].is_null() {
             match sim.plan.accepts_old_samples() {
@@ -47,7 +47,8 @@ async fn create_database(sim: &Simulation, node: &Machine) -> Result<(), String>
     node.post("/api/v1/database/create", &request).await.map(drop)
 }
 
-/// Only blocks that have ended move as files, so the namespace must accept old samples.
+/// Creates the placement, and a namespace that accepts old samples. A shard move copies only past
+/// blocks as files, so a run needs old samples to exercise that.
 async fn create_with_cold_writes(sim: &Simulation, node: &Machine) -> Result<(), String> {
     if sim.members().is_empty() {
         let members = &sim.machines[..sim.plan.members.into()];
@@ -63,7 +64,7 @@ async fn create_with_cold_writes(sim: &Simulation, node: &Machine) -> Result<(),
     node.post(NAMESPACES, &json!({ "name": NAMESPACE, "options": options })).await.map(drop)
 }
 
-/// A node as the placement endpoints take it.
+/// The JSON that describes `node` in requests to the placement endpoints.
 pub(super) fn instance(node: &Machine) -> Value {
     let id = name_of(node.id);
     let host = if node.has_host_name.get() { id.clone() } else { node.id.ip().to_string() };
@@ -72,7 +73,7 @@ pub(super) fn instance(node: &Machine) -> Value {
         "hostname": id, "port": NODE_PORT })
 }
 
-/// Whether all nodes of the placement have the newest documents and say that they are ready.
+/// Succeeds if all nodes of the placement report that they are ready and know the namespace.
 pub(super) async fn all_ready(sim: &Simulation) -> Result<(), String> {
     for node in sim.members() {
         node.ready().await?;
@@ -95,7 +96,7 @@ pub(super) async fn change_placement(sim: Rc<Simulation>) {
     }
 }
 
-/// Stores the placement as it is, and returns its new version.
+/// Stores the placement unchanged, and returns its new version.
 pub(super) async fn store_again(node: &Machine) -> Result<u64, String> {
     let mut document = node.get(PLACEMENT).await?;
     document["confirm"] = json!(true);

@@ -1,6 +1,7 @@
-//! Random schedules against a bucket: old periods are uploaded, rewritten and collected among late
+//! Random runs with a bucket. Old periods are uploaded, rewritten and garbage-collected among late
 //! writes, deletions, retention changes, crashes, lost disks, moves, clones, restores, downloads
-//! and wrong clocks, while requests are slow, lost or late. Days of the protocol take seconds.
+//! and wrong clocks, while requests to the bucket are slow, lost or late. [`TIMING`] shortens the
+//! protocol's waits from days to seconds.
 //!
 //! Suggested reading order: `server` (the faults, and what must hold at each request), `database`
 //! (the clients), this file (the steps), `copies`, `settle` (what must hold in the end),
@@ -53,7 +54,8 @@ const TIMING: Timing = Timing {
     earlier_runs_after: Duration::from_millis(1500),
 };
 
-/// The bucket of a node. One that does not `collect` suits runs that restore disks without claims.
+/// Chooses the bucket settings of a node. Unless `collects` is set, the node collects no garbage
+/// during a run. Runs that restore a disk without claiming its objects need that.
 pub(super) fn setup(rng: &mut Rng, collects: bool) -> Arc<BucketSetup> {
     let options = BucketOptions {
         url: format!("s3://{BUCKET_NAME}/{PREFIX}"),
@@ -78,7 +80,8 @@ pub(super) fn setup(rng: &mut Rng, collects: bool) -> Arc<BucketSetup> {
     Arc::new(setup)
 }
 
-/// Sets the uptime after which a node deletes the claims of earlier runs, from its next start on.
+/// Sets the uptime after which a node deletes the claims that it wrote before a restart, which is a
+/// day in production. Takes effect at the node's next start.
 fn set_day(node: &Machine, day: Duration) {
     let mut settings = node.settings.borrow_mut();
     let setup = settings.bucket.as_mut().expect("the node has a bucket");
@@ -90,7 +93,7 @@ async fn status(node: &Machine) -> Result<BucketStatus, String> {
     Ok(serde_json::from_value(response["data"].take()).expect("the status is understood"))
 }
 
-/// Repeats `attempt` until it succeeds, often enough that a run spends little time on waiting.
+/// Like [`until`], but the first retries come after short pauses, so that a run waits less.
 async fn soon<T>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T, String>) -> T {
     for pause_ms in [10, 20, 50, 100, 100, 200, 200, 200] {
         if let Ok(done) = attempt().await {
@@ -107,7 +110,8 @@ enum Saved {
     Standalone(DiskSnapshot, Contents),
 }
 
-/// A second standalone node on a copy of the first one's disk, which it cannot tell from its own.
+/// A second standalone node that runs on a clone of the first node's disk, and cannot tell that it
+/// is the clone.
 struct Twin<'a> {
     database: Database<'a>,
     /// How many claims the original had written when it was cloned.
@@ -119,7 +123,8 @@ struct Run<'a> {
     database: Database<'a>,
     twin: Option<Twin<'a>>,
     saved: Option<(Saved, BackupClaim)>,
-    /// The claims that protect restored disks until their nodes have written their own.
+    /// The claims that keep the objects of restored disks from garbage collection, until the
+    /// restored nodes have written their own claims.
     restored: Vec<(Rc<Machine>, BackupClaim)>,
 }
 
@@ -140,7 +145,7 @@ pub(super) async fn play(sim: &Rc<Simulation>, race: Option<Race>) {
 }
 
 impl<'a> Run<'a> {
-    /// The nodes that run between two steps.
+    /// The nodes that should be running between two steps.
     fn nodes(&self) -> Vec<Rc<Machine>> {
         let count = if self.sim.plan.is_standalone() && self.twin.is_none() { 1 } else { 9 };
         self.sim.machines.iter().take(count).cloned().collect()
@@ -217,8 +222,9 @@ impl<'a> Run<'a> {
     async fn start_all(&self) {
         let sim = self.sim;
         if let Some(twin) = &self.twin {
-            // The protocol assumes that an original writes a claim within a day of its clone's
-            // uptime. One may have been under way when it was cloned.
+            // The protocol assumes that the original writes a claim before its clone has run for a
+            // day, so the clone's day is long until then. It takes two claims to be sure, because
+            // one may have been in flight when the disk was cloned.
             let has_renewed = self.claims_of_original() >= twin.claims_before + 2;
             set_day(&sim.machines[1], if has_renewed { TIMING.earlier_runs_after } else { HOUR });
         }
@@ -237,8 +243,9 @@ impl<'a> Run<'a> {
         written.get(&self.sim.machines[0].id).copied().unwrap_or_default()
     }
 
-    /// Ends a node, if possible while it works on an object. With replicas it misses writes and a
-    /// deletion, or loses its disk.
+    /// Crashes or stops a node, in half of the cases while it works on an object, and starts it
+    /// again. If there are other replicas, the node may miss writes and a deletion, or lose its
+    /// disk.
     async fn restart(&mut self) {
         let sim = self.sim;
         if sim.chance(500) {
@@ -266,7 +273,8 @@ impl<'a> Run<'a> {
         self.start_all().await;
     }
 
-    /// Starts a twin. In half of the cases the original is off meanwhile, for less than a day.
+    /// Starts a [`Twin`] on a clone of the first node's disk. In half of the cases the original is
+    /// down for a while, but not so long that the clone would delete the original's claims.
     async fn clone_node(&mut self) {
         let sim = self.sim;
         let [original, node] = [0, 1].map(|at| Rc::clone(&sim.machines[at]));
@@ -351,7 +359,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Sets a clock wrong by days, in which periods come of age and marks look old.
+    /// Sets a node's clock wrong by days for a moment. To that node, periods may then look old
+    /// enough to upload, and marked objects old enough to delete.
     async fn misset_clock(&mut self) {
         let sim = self.sim;
         let node = self.any_database().any_member();
@@ -361,7 +370,7 @@ impl<'a> Run<'a> {
 
         node.host().set_clock(Duration::ZERO);
         if !sim.plan.is_standalone() {
-            // The other nodes learn of it by heartbeats.
+            // Gives the heartbeats time to tell the other nodes that the clock is right again.
             sim.pause(5000, 6000).await;
         }
     }

@@ -1,9 +1,9 @@
-//! Random schedules against OTLP deltas: writers share series and milliseconds and repeat their
-//! requests, while nodes crash, lose their disks and are replaced. A retention rule downsamples old
-//! points, and the cluster forwards to a second site that fails too.
+//! Random runs with OTLP deltas. Several writers send points for the same series and milliseconds,
+//! and repeat their requests, while nodes crash, lose their disks and are replaced. A retention
+//! rule downsamples old points, and the cluster forwards to a second site that fails too.
 //!
-//! Always holds: no count exceeds what was sent, and that of raw points is exact at once. Windows
-//! and the second site become exact.
+//! Always holds: no queried total exceeds what was sent, and a total over raw points is exact at
+//! once. Totals over downsampled windows, and those at the second site, become exact eventually.
 
 use super::machine::Machine;
 use super::moves::Operation;
@@ -19,17 +19,19 @@ use std::time::Duration;
 
 const STEPS: usize = 10;
 const SERIES: u64 = 6;
-/// The rule's cutoff is in the middle of a window, which has points on both sides.
+/// How long the retention rule keeps raw points. This puts the cutoff in the middle of an hourly
+/// window that has points on both sides of it (545 and 595 minutes old).
 const KEEP_MINUTES: i64 = 570;
-/// A point of 60 minutes is at the end of a window. The blocks of 305 and 425 are merged into a
-/// period.
+/// The ages of old points at the start of the run. The age 60 is exactly at the end of an hourly
+/// window. The ages 305 and 425 are in blocks that are merged into one period.
 const AGES_MINUTES: &[i64] = &[60, 125, 305, 425, 545, 595];
-/// Points of these ages are freed as soon as their windows exist.
+/// Ages beyond the retention rule. The raw points are freed as soon as they are downsampled.
 const EXPIRED_MINUTES: &[i64] = &[900, 1800];
-/// No window is computed until the hour before the run has closed.
+/// How long it takes until the first downsampling window, the hour before the run, has closed. The
+/// nodes compute no window before then.
 const FIRST_WINDOW_AFTER: Duration = Duration::from_secs(120);
 
-/// The counts by series.
+/// The sum of the points' counts, by series number.
 type Totals = BTreeMap<u64, u64>;
 
 struct Point {
@@ -56,7 +58,8 @@ pub(super) async fn play(sim: &Rc<Simulation>) {
     add_namespace(&sim.machines[0], "hours", 100, aggregation).await;
     let site_tasks = site::start(sim);
 
-    // Points from before the rule is in force would need a backfill.
+    // Waits until the retention rule is in force. Earlier points would be downsampled only by a
+    // backfill.
     sim.pause(5000, 6000).await;
     let first = run.write(EXPIRED_MINUTES).await;
     for _ in 1..8 {
@@ -89,7 +92,8 @@ pub(super) fn any_member(sim: &Simulation) -> Rc<Machine> {
     Rc::clone(sim.one_of(&sim.members()))
 }
 
-/// Replaces a node, or ends and starts one, at times without its disk.
+/// Replaces a node in the placement, or restarts one after a crash or a stop, sometimes with an
+/// empty disk.
 pub(super) async fn disturb(sim: Rc<Simulation>) {
     sim.pause(0, 1500).await;
     let node = any_member(&sim);
@@ -114,8 +118,9 @@ pub(super) async fn disturb(sim: Rc<Simulation>) {
     }
 }
 
-/// An export. All have the same resource, and only a gauge that is not compared has their number.
-/// The sum is not monotonic, so that its name is one that is forwarded.
+/// The JSON of an OTLP export with `points`. All exports have the same resource, so `number` goes
+/// into a gauge to keep an export from looking like a retry of another. The sum is not monotonic,
+/// so that its name gets no `_total` and matches the forwarding selector.
 fn request_of(number: usize, points: &[Point]) -> String {
     let attribute = |key, value: u64| json!([{ "key": key, "value": { "intValue": value } }]);
     let points = points.iter().map(|point| {
@@ -129,7 +134,7 @@ fn request_of(number: usize, points: &[Point]) -> String {
     json!({ "resourceMetrics": [{ "scopeMetrics": [scope] }] }).to_string()
 }
 
-/// The increases from `hours` before the run on.
+/// Queries the increase of each series, from `hours` before the start of the run until its end.
 async fn increases(node: &Machine, hours: i64) -> Result<Totals, String> {
     let end = seconds(EPOCH_MS + HOUR_MS);
     let path = format!("/api/v1/query?query=increase(simulated[{}h])&time={end}", hours + 1);
@@ -137,12 +142,13 @@ async fn increases(node: &Machine, hours: i64) -> Result<Totals, String> {
     let number = |text: &Value| text.as_str().and_then(|text| text.parse().ok()).expect("a count");
     let all = list(&response["data"]["result"]);
     let totals = all.map(|one| (number(&one["metric"]["n"]), number(&one["value"][1])));
-    // A series that is silent in the range counts as zero.
+    // A series without points in the range has an increase of zero, and is left out.
     Ok(totals.filter(|(_, count)| *count > 0).collect())
 }
 
 impl Run<'_> {
-    /// Sends the points of a new writer, and returns its request.
+    /// Sends a new export with points that are current or have one of these ages, and returns its
+    /// body.
     async fn write(&mut self, ages_minutes: &[i64]) -> String {
         let sim = self.sim;
         let points = Vec::from_iter((0..SERIES).filter(|_| sim.chance(600)).map(|series| {
@@ -156,7 +162,8 @@ impl Run<'_> {
         body
     }
 
-    /// Sends a request until it is acknowledged, and at times again.
+    /// Sends an export until it is acknowledged. In half of the cases sends it once more, as a
+    /// retry.
     async fn send(&self, body: &str) {
         let sim = self.sim;
         let headers = [("Content-Type", "application/json")];
@@ -207,7 +214,8 @@ impl Run<'_> {
             .await;
         }
 
-        // The points of this hour have expired, so its sample is their window.
+        // The raw points of the hour that ends 15 hours before the run have expired, so a sample at
+        // that time must be the downsampled value.
         let path =
             format!("/api/v1/query?query=simulated[20h]&time={}", seconds(EPOCH_MS - 12 * HOUR_MS));
         let window = json!((EPOCH_MS - 15 * HOUR_MS) / 1000);

@@ -21,21 +21,22 @@ pub(super) const NODE_PORT: u16 = 9000;
 pub(super) struct Machine {
     world: Rc<World>,
     pub id: HostId,
-    /// Those of its next start.
+    /// The settings for the node's next start.
     pub settings: RefCell<Settings>,
     is_running: Cell<bool>,
     is_ending: Cell<bool>,
     ended: Notify,
     /// How often the machine's disk was lost or rolled back.
     pub disks_lost: Cell<u32>,
-    /// What a disk that replaces a lost one has, if anything.
+    /// The files that a replacement for a lost disk starts with. With `None` it is empty.
     pub blank_disk: Cell<Option<DiskSnapshot>>,
     pub starts: Cell<u32>,
-    /// Whether it stays down until it has left the placement.
+    /// Whether the node stays down until it has left the placement.
     pub is_destroyed: Cell<bool>,
-    /// The node's limit of series from its next start on; 0 is none.
+    /// The node's series limit from its next start on; 0 means no limit.
     pub series_max: Cell<u64>,
-    /// Whether the placement has its id as a host name, instead of its address.
+    /// Whether the placement lists the node by host name, which equals its id, instead of by
+    /// address.
     pub has_host_name: Cell<bool>,
 }
 
@@ -99,7 +100,7 @@ impl Machine {
         self.ended.notify_waiters();
     }
 
-    /// Crashes the node if it runs, or without a crash stops it gracefully.
+    /// Crashes the node, or asks it to stop if `crash` is `None`. Does nothing if the node is down.
     pub(super) fn begin_end(&self, crash: Option<Crash>) {
         if !self.is_running() {
             return;
@@ -118,13 +119,15 @@ impl Machine {
         }
     }
 
-    /// The node cannot save its copy of etcd, and so keeps the placement that it has.
+    /// Stalls the syncs of the node's local copy of etcd. The node cannot save a new placement, and
+    /// so keeps using the old one.
     pub(super) fn stall_placement(&self) {
         tracing::info!("{self:?} does not sync its copy of etcd");
         self.host().stall_syncs(|path| path.starts_with("/data/kv"));
     }
 
-    /// The node admits writes, and does not acknowledge them.
+    /// Stalls the syncs of the commit log, so that the node accepts writes but cannot acknowledge
+    /// them.
     pub(super) fn stall_log(&self) {
         tracing::info!("{self:?} does not sync its commit log");
         self.host().stall_syncs(|path| path.extension().is_some_and(|ending| ending == "log"));
@@ -138,7 +141,7 @@ impl Machine {
         Client::new(SocketAddr::new(self.id.ip(), API_PORT))
     }
 
-    /// A response of this node if it is a success, otherwise what came instead.
+    /// Returns `response` if its status is a success, and otherwise an error that names this node.
     pub(super) fn success(
         &self,
         response: Result<Response, NoResponse>,
@@ -173,7 +176,7 @@ impl Machine {
         self.send("DELETE", path, &[], b"").await.map(drop)
     }
 
-    /// The digests of the shards of which the node has samples in a namespace, by their numbers.
+    /// The digests of the shards in which the node has samples of `namespace`, by shard number.
     pub(super) async fn digests(&self, namespace: &str) -> Result<Map<String, Value>, String> {
         Ok(self.get("/debug/digests").await?[namespace].as_object().cloned().unwrap_or_default())
     }

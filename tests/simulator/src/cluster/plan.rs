@@ -1,7 +1,7 @@
 //! What a seed chooses before anything runs: the cluster, its settings and the kinds of faults.
 //!
-//! Each seed leaves some kinds out. With all of them at once few requests would succeed, and the
-//! recovery from one fault would hide that another is never repaired.
+//! Each seed leaves out some kinds of faults. With all kinds at once few requests would succeed,
+//! and the recovery from one fault could hide that another fault is never repaired.
 
 use super::machine::{API_PORT, NODE_PORT, name_of};
 use super::{
@@ -72,11 +72,12 @@ pub(super) enum Scenario {
     RetentionRules,
     Deltas,
     Scraping,
-    /// A random schedule against a bucket, or a directed one.
+    /// A run with a bucket: the given scripted race, or random steps with `None`.
     Bucket(Option<bucket::Race>),
 }
 
-/// Each scenario with the replication factors that it may begin with. Seeds take them in turn.
+/// Each scenario with the replication factors that it may begin with. The scripted seeds cycle
+/// through this list.
 const SCENARIOS: &[(Scenario, &[u8])] = &[
     (Scenario::SplitWhileCopying, &[3]),
     (Scenario::SplitAtFreeze, &[3]),
@@ -105,7 +106,7 @@ const SCENARIOS: &[(Scenario, &[u8])] = &[
     (Scenario::OnlyReplicaIsCorrupt, &[1]),
     (Scenario::CancelOnRestoredEtcd, &[1, 3]),
     (Scenario::RemovedNodeReturns, &[1, 3]),
-    // Without a second replica, no other node warns once the shards have moved.
+    // With one replica, no second replica can warn of the loss once the shards have moved.
     (Scenario::MajorityLosesDisks, &[1]),
 ];
 
@@ -124,9 +125,9 @@ const WINDOW_SCENARIOS: &[(Scenario, &[u8])] = &[
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Tier {
     pub sets: u8,
-    /// The members of each set.
+    /// The number of aggregators in each shard set.
     pub members: u8,
-    /// Whether it takes over from storage nodes that have windows already.
+    /// Whether the tier is created only after the storage nodes have downsampled some windows.
     pub is_late: bool,
 }
 
@@ -134,46 +135,51 @@ pub(super) struct Tier {
 pub(super) struct Plan {
     pub moves: Moves,
     nodes: u8,
-    /// How many of the nodes are in the first placement. Without any, they are standalone.
+    /// How many of the nodes are in the first placement. With 0, the nodes are standalone.
     pub members: u8,
     etcd_members: u8,
     pub replicas: u8,
     pub shards: u64,
-    /// Short, since a node that has lost samples waits for so long.
+    /// The nodes' write timeout. It is short, since the bootstrap of a node that has lost samples
+    /// waits for this long.
     pub write_timeout_ms: u64,
-    /// How far the clock of a node is from the true time at most.
+    /// The largest difference between a node's clock and the true time.
     pub skew_ms: i64,
     /// Whether repair runs. Without it, catch-up must suffice to make the replicas equal.
     pub has_repair: bool,
-    /// Whether only the first node ever ends, and loses nothing. Replicas compare all they have
-    /// with a node that has started, which would hide what they overlook in its journal.
+    /// Whether only the first node is ever stopped or crashed, and never loses data. After a node
+    /// has started, its peers compare all their data with it. That would hide a write that they
+    /// have overlooked in its catch-up journal.
     pub is_steady: bool,
     pub has_corruption: bool,
     pub has_bad_network: bool,
     pub has_bad_etcd: bool,
     pub has_corrections: bool,
     pub has_deletions: bool,
-    /// Whether disks are rolled back to snapshots. Other nodes or etcd must have seen a later
-    /// state, so such runs have a good network.
+    /// Whether disks are rolled back to snapshots. A rollback is detected only if other nodes or
+    /// etcd have seen the later state, so these runs have no network faults.
     pub has_disk_rollbacks: bool,
-    /// Whether the last outage takes samples from a majority of a shard's replicas.
+    /// Whether the last outage destroys samples on a majority of a shard's replicas.
     pub loses_majority: bool,
     /// Whether the clock of one node is at times wrong by hours.
     pub has_wrong_clock: bool,
-    /// Whether namespaces and rules change while a node lacks etcd, and etcd is rolled back.
+    /// Whether namespaces and rules change while a node is cut off from etcd, and etcd is rolled
+    /// back.
     pub has_changes: bool,
-    /// How long nodes keep shards that they gave away; `None` is longer than any run.
+    /// How long nodes keep the data of shards that have moved away (`blocks.freeAfter`). `None`
+    /// keeps the default, which is longer than any run.
     pub free_after: Option<Duration>,
-    /// Whether there are aggregated namespaces and rules.
+    /// Whether the run downsamples, with aggregated namespaces and downsampling rules.
     pub has_windows: bool,
-    /// Whether a rule takes the rate of a rollup. Nodes then use their summaries less often.
+    /// Whether a downsampling rule takes the rate of a rollup. Nodes then compute windows from
+    /// stored samples more often, and less often from the summaries that they cache in memory.
     pub has_rollup_rates: bool,
     /// Whether counters are sent by StatsD, whose intervals need synchronized clocks.
     pub has_statsd: bool,
     /// Whether there are recording and alerting rules.
     pub has_ruler: bool,
     pub tier: Option<Tier>,
-    /// The machine of a second data center. It comes after [`Self::hosts`].
+    /// The machine of a second data center. Its number follows those of the [`Self::hosts`].
     pub site: Option<HostId>,
     /// Whether the writers are tenants with limits.
     pub has_tenants: bool,
@@ -190,7 +196,8 @@ impl Plan {
             _ => Self::without_moves(rng),
         };
 
-        // Scripts rely on being the only writers, and the model of rules has no lost samples.
+        // Scripts rely on being the only writers, and the expected results of rules assume that no
+        // sample is lost.
         let allows_ruler = !matches!(plan.moves, Moves::Scripted(_)) && !plan.loses_majority;
         let plan = Self { has_tenants: allows_ruler && seed % 3 == 1, ..plan };
         Self { has_ruler: allows_ruler && seed.is_multiple_of(5), ..plan }
@@ -206,8 +213,9 @@ impl Plan {
         }
     }
 
-    /// Every fourth seed has a cluster, which takes much longer to run. Every third one scrapes.
-    /// Every other cluster has old blocks to merge.
+    /// The plan of a `--pages` seed. Only every fourth seed has a cluster, which takes much longer
+    /// to run. In every third seed the nodes scrape the rules' inputs. Every second cluster has old
+    /// blocks to merge.
     pub(super) fn for_pages(seed: u64, rng: &mut Rng) -> Self {
         let nodes = if seed.is_multiple_of(4) { 3 } else { 1 };
         let scenario = Scenario::Pages {
@@ -217,7 +225,8 @@ impl Plan {
         Self { nodes, has_ruler: true, ..Self::scripted((scenario, &[nodes]), rng) }
     }
 
-    /// Three replicas on three or five nodes. Beside a half-broken node, some also downsample.
+    /// The plan of a `--progress` seed: three replicas on three or five nodes. Three of the scripts
+    /// with a half-broken node also downsample.
     pub(super) fn for_progress(seed: u64, rng: &mut Rng) -> Self {
         use ProgressScenario as Script;
         let script = Script::ALL[seed as usize % Script::ALL.len()];
@@ -228,7 +237,8 @@ impl Plan {
         let has_windows =
             matches!(script, Script::CannotCallOut | Script::CannotReachOnePeer | Script::SlowDisk);
 
-        // The bucket is on the machine of Alertmanager, and two scripts count all work.
+        // Runs with a bucket have no rules, because the bucket and Alertmanager share a machine.
+        // Nor do `SeriesBurst` and the two scripts that count all work of the nodes.
         let has_ruler = !has_bucket
             && !matches!(script, Script::ClientsLeave | Script::FailingWrites)
             && script != Script::SeriesBurst;
@@ -245,13 +255,15 @@ impl Plan {
         if script == Script::CannotReachTarget { plan.with_site() } else { plan }
     }
 
-    /// Whether the nodes call each other by name, and scrape named targets that files list.
+    /// Whether the nodes reach each other by host name, and scrape targets whose host names are
+    /// listed in files.
     pub(super) const fn has_host_names(&self) -> bool {
         use ProgressScenario::{FailingNameServer, HangingMount};
         matches!(self.moves, Moves::Scripted(Scenario::Progress(FailingNameServer | HangingMount)))
     }
 
-    /// A standalone node, one replica or three, in turn.
+    /// The plan of a `--retention` seed. The seeds cycle through a standalone node, a cluster with
+    /// one replica, and two clusters with three replicas.
     pub(super) fn for_retention(seed: u64, rng: &mut Rng) -> Self {
         let (nodes, replicas) = [(1, 1), (3, 1), (4, 3), (4, 3)][seed as usize % 4];
         let plan = Self::scripted((Scenario::RetentionRules, &[replicas]), rng);
@@ -268,8 +280,9 @@ impl Plan {
         Self { has_tenants: true, ..Self::scripted((Scenario::Scraping, &[3]), rng) }
     }
 
-    /// Standalone nodes, which cost least, and clusters of one to three replicas. A few seeds have
-    /// races, and very few the long schedules of retention rules, which also downsample.
+    /// The plan of a `--bucket` seed. Most seeds have standalone nodes, which run fastest, and the
+    /// rest have clusters of one to three replicas. A few seeds play a scripted race. One seed in
+    /// 1000 plays a long run with retention rules, which also downsamples.
     pub(super) fn for_bucket(seed: u64, rng: &mut Rng) -> Self {
         if seed % 1000 == 999 {
             return Self { has_bucket: true, ..Self::for_retention(seed / 1000, rng) };
@@ -307,7 +320,7 @@ impl Plan {
         self.nodes == 1 || self.members == 0
     }
 
-    /// The plan of the seed that is number `turn` among those that downsample.
+    /// The plan of a seed that downsamples. `turn` numbers these seeds from 0.
     fn for_windows(turn: u64, rng: &mut Rng) -> Self {
         let plan = match turn % 4 {
             0 => {
@@ -326,10 +339,11 @@ impl Plan {
             _ => Self::with_tier(rng),
         };
 
-        // Windows that most nodes close too early get stamps that their right values do not beat.
+        // Limits the clock skew. If most nodes closed a window too early, its wrong value would get
+        // a later write stamp than the right value, and would win the conflict.
         let plan = Self { skew_ms: plan.skew_ms.min(300), ..plan };
 
-        // The model of windows has no lost inputs.
+        // The expected values of windows assume that no input sample is lost.
         let plan = Self { loses_majority: false, ..plan };
         let needs_summaries = matches!(plan.moves, Moves::Scripted(_)) && plan.tier.is_none();
         let has_rollup_rates = !needs_summaries && rng.chance(600);
@@ -352,7 +366,8 @@ impl Plan {
         let replicas = [1, 2, 3, 3][rng.index(4)];
         let nodes = (replicas + 1).max(3) + u8::from(rng.chance(300));
 
-        // Samples that a namespace's retention hides must stay until it is lengthened.
+        // If retentions change, the nodes free nothing: samples that a shortened retention hides
+        // must still exist when it is lengthened again.
         let free_after_s = [None, Some(0), Some(6), Some(6)][rng.index(4)];
         let free_after_s = free_after_s.filter(|_| !faults.has_changes);
         Self {
@@ -362,7 +377,7 @@ impl Plan {
             replicas,
             free_after: free_after_s.map(Duration::from_secs),
             loses_majority: rng.chance(if replicas == 1 { 500 } else { 200 }),
-            // It takes three clocks to tell which is wrong.
+            // Nodes can tell which clock is wrong only if there are at least three.
             has_wrong_clock: faults.has_wrong_clock && replicas == 3,
             ..faults
         }
@@ -473,8 +488,9 @@ impl Plan {
         }
     }
 
-    /// Adds a second data center. Deletions are left out, since they are not forwarded, and so are
-    /// losses, since lost samples may have been. Rules would fail whenever the site does.
+    /// Adds a second data center. The run then has no deletions, since they are not forwarded. It
+    /// has no loss of a majority, since the lost samples may already have been forwarded. And it
+    /// has no rules, which would fail whenever the second data center does.
     pub(super) fn with_site(self) -> Self {
         let moves = match self.moves {
             Moves::Scripted(Scenario::MajorityLosesDisks | Scenario::OnlyReplicaIsCorrupt) => {
@@ -486,31 +502,35 @@ impl Plan {
         Self { site, moves, has_deletions: false, loses_majority: false, has_ruler: false, ..self }
     }
 
-    /// Whether the nodes query the second data center. It lacks the aggregated namespaces, and
-    /// scripts rely on the timing of their reads.
+    /// Whether the nodes query the second data center. They do not in runs that downsample, since
+    /// it lacks the aggregated namespaces, or in scripts, which rely on the timing of their reads.
     pub(super) fn has_remote(&self) -> bool {
         self.site.is_some() && !self.has_windows && !matches!(self.moves, Moves::Scripted(_))
     }
 
-    /// Whether nodes must end without samples of other nodes' shards. Without a grace period, a
-    /// write or a pull that was under way may store some after their shard was freed.
+    /// Whether, at the end of the run, a node must have no samples of shards that it does not own.
+    /// That is not required if `free_after` is zero: a write or a catch-up that was in flight may
+    /// then store samples after their shard was freed.
     pub(super) fn frees_all(&self) -> bool {
         self.moves == Moves::None || self.free_after.is_some_and(|after| !after.is_zero())
     }
 
-    /// Whether a window includes all acknowledged samples in its first value. A member of a pair
-    /// works alone while it does not reach the other, and may miss writes under random faults.
+    /// Whether the first value stored for a window must include all acknowledged samples. That is
+    /// not required of shard sets with two aggregators under random faults: an aggregator that
+    /// cannot reach its partner works alone, and may miss writes.
     pub(super) fn has_exact_windows(&self) -> bool {
         self.tier.is_none_or(|tier| tier.members > 2) || matches!(self.moves, Moves::Scripted(_))
     }
 
-    /// Whether storage nodes and the tier both compute windows. Each has inputs of its own, which
-    /// two requests for one timestamp could leave different.
+    /// Whether downsampling switches from the storage nodes to the aggregator tier during the run.
+    /// Both keep their own copy of the input samples, and two writes for one timestamp could leave
+    /// the copies different.
     pub(super) fn has_switch(&self) -> bool {
         self.tier.is_some_and(|tier| tier.is_late)
     }
 
-    /// With three cores, a core's series are on two cores of a peer that has two.
+    /// The most cores that a node starts with. Some small clusters get three, so that the series of
+    /// one core are spread over two cores of a peer that has only two.
     pub(super) fn cores_max(&self) -> u64 {
         match self.moves {
             Moves::Scripted(Scenario::Bucket(Some(_))) => 1,
@@ -520,18 +540,20 @@ impl Plan {
         }
     }
 
-    /// How far the time that a node works by is from the true time at most.
+    /// The largest difference between the time that a node uses and the true time.
     pub(super) const fn time_error_ms(&self) -> i64 {
-        // A node with a wrong clock knows the time as precisely as its slowest heartbeat allows.
+        // A node whose clock is wrong takes the time from its peers' heartbeats, so its error is
+        // bounded by the slowest heartbeat.
         if self.has_wrong_clock { 4000 } else { self.skew_ms }
     }
 
-    /// The machine of the clients, then those of the nodes, then those of etcd.
+    /// The number of machines. Machine 0 runs the clients, and is followed by the machines of the
+    /// nodes, the aggregators and etcd.
     pub(super) fn hosts(&self) -> u8 {
         1 + self.nodes + self.aggregators() + self.etcd_members
     }
 
-    /// The members of the tier, and a candidate.
+    /// The number of aggregators: the members of the tier, and one spare that can replace a member.
     fn aggregators(&self) -> u8 {
         self.tier.map_or(0, |tier| tier.sets * tier.members + 1)
     }
@@ -553,17 +575,18 @@ impl Plan {
         (self.hosts() - self.etcd_members..self.hosts()).map(HostId)
     }
 
-    /// The settings of a node: its file, and sizes so small that it flushes and compacts often.
+    /// The settings of a node: its configuration file, with sizes so small that the node flushes
+    /// and compacts often.
     pub(super) fn settings(&self, host: HostId, rng: &mut Rng) -> Settings {
         let args = ["-f", "node.yml", "--data-dir", "/data", "--cores", "0"].map(str::to_owned);
         let loaded = m3ring::cli::load_config(args, |_| None, |_| Ok(self.file(host)));
         let config = loaded.expect("the configuration loads");
         let mut settings = Settings::from_config(&config).expect("the configuration is good");
 
-        // All nodes of a world draw on the same ones, as they have one thread.
+        // All simulated nodes run on one thread, and so share these limits of file descriptors.
         settings.shares = DescriptorShares { files: 1000, connections: 1000 };
         settings.memory_limit = u64::MAX;
-        // The file is on no simulated disk, so it cannot be reloaded.
+        // The configuration file is not on the simulated disk, so the node cannot reload it.
         settings.config.files.clear();
         settings.segment_bytes = 16 << (10 + rng.below(3));
         settings.flush.log_bytes_max = 1 << rng.between(10, 15);
@@ -583,17 +606,20 @@ impl Plan {
         }
 
         if matches!(self.moves, Moves::Scripted(Scenario::RetentionRules | Scenario::Deltas)) {
-            // Replicas free the same samples at different times.
+            // Each node gets another grace period, so that replicas free the same samples at
+            // different times.
             settings.config.free_after =
                 Duration::from_secs(rng.between(FREE_AFTER_S, 2 * FREE_AFTER_S));
             settings.flush.log_bytes_max = 1 << rng.between(6, 11);
         }
         if matches!(self.moves, Moves::Scripted(Scenario::Progress(_))) && !self.has_bucket {
-            // The time of a query would depend on the number of files at that moment.
+            // Avoids flushes. The scripts compare the durations of queries, which would otherwise
+            // depend on the number of block files at that moment.
             settings.flush.log_bytes_max = 1 << 20;
         }
         if self.has_corruption {
-            // So that what another replica has just missed is in a block file.
+            // Flushes early, so that samples that another replica has just missed are already in a
+            // block file, where they can be corrupted.
             settings.flush.log_bytes_max /= 16;
             settings.config.scrub_every = Duration::from_secs(5);
         }
@@ -612,26 +638,27 @@ impl Plan {
         settings
     }
 
-    /// Makes links and admission so small that a few clients fill them.
+    /// Lowers the limits of concurrent queries, and of requests in flight between nodes, so that a
+    /// few clients reach them.
     fn shrink_pools(&self, settings: &mut Settings) {
         let (requests_max, concurrency) = match self.moves {
             Moves::Scripted(Scenario::Progress(ProgressScenario::Burst)) => (2, 4),
-            // Enough for many fragments to wait on the cores.
+            // Allows enough requests between nodes that many query fragments queue on the cores.
             Moves::Scripted(Scenario::Progress(_)) => (32, 3),
-            // These rely on the order of their requests.
+            // The other scripts rely on the order of their requests, which queueing would change.
             Moves::Scripted(_) => return,
             Moves::None | Moves::Random => (2 + self.shards as u32 % 3, 1),
         };
         settings.links.requests_max = requests_max;
         settings.config.query.concurrency = concurrency;
 
-        // Every query then needs the bucket.
+        // Without a cache, every query has to read from the bucket.
         if let Some(setup) = &mut settings.bucket {
             Arc::get_mut(setup).expect("it was just made").options.cache_bytes = 0;
         }
     }
 
-    /// The settings of a node that is no longer one of the cluster.
+    /// The settings with which a node of the cluster is restarted as a standalone node.
     pub(super) fn standalone_settings(&self, host: HostId, rng: &mut Rng) -> Settings {
         Self { members: 0, ..*self }.settings(host, rng)
     }
@@ -641,7 +668,8 @@ impl Plan {
         if let Some(site) = self.site.filter(|site| host.0 >= site.0) {
             let mut coordinator = json!({ "listenAddress": at(host, API_PORT) });
             if host != site {
-                // The reference has the cluster's semantics, whose namespace is made by M3's API.
+                // This is the reference node, with which the cluster's results are compared. The
+                // cluster's namespace is created by M3's API and so has the M3 dialect.
                 coordinator["query"] = json!({ "dialect": "m3" });
             }
             return json!({ "coordinator": coordinator }).to_string();

@@ -1,5 +1,6 @@
-//! Scripts that check progress: under [`overload`] and beside a [`half_broken`] node, requests must
-//! succeed, and within a bound. Rules are evaluated meanwhile, and the usual checks follow.
+//! Scripts that check progress: under [`overload`], and while one node is [`half_broken`], requests
+//! must succeed within a time limit. Most scripts evaluate rules meanwhile, and all end with the
+//! checks of every cluster run.
 
 mod half_broken;
 pub(super) mod host;
@@ -11,7 +12,8 @@ mod stuck_log;
 use super::Simulation;
 use std::rc::Rc;
 
-/// The scripts of [`crate::cluster::run_progress`]. The number of each is its first seed.
+/// The scripts of [`crate::cluster::run_progress`]. Seed 0 plays the first variant, seed 1 the
+/// second, and so on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProgressScenario {
     Burst,

@@ -1,8 +1,10 @@
 //! Recording and alerting rules: creates the groups of [`model`], watches their alerts in the API
-//! and in [`alertmanager`], and in the end compares all that they have stored.
+//! and in [`alertmanager`], and in the end validates all series that the rules have stored. A
+//! *turn* is one scheduled evaluation of a group.
 //!
-//! Always holds: while its condition holds, a firing alert neither ends nor returns to pending.
-//! Once the faults are over, each recorded series has the right value or no value at every turn.
+//! Always holds: while its condition holds, a firing alert neither resolves nor returns to pending.
+//! Once the faults are over, each recorded series has the expected value at every turn, and no
+//! value where none is expected.
 
 mod alertmanager;
 mod exporters;
@@ -33,22 +35,25 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const CONFIG: &str = "/config/v1/rules/simulated";
-/// The time of the inputs, which is in the past on a skewed clock too.
+/// The timestamp of the rules' input samples. It is in the past even on a node with a skewed clock.
 const INPUT_MS: i64 = EPOCH_MS - 200_000;
 /// Scripts have a short resend delay, so that their outages outlast the `endsAt` of alerts.
 const SCRIPTED_RESEND_DELAY_MS: u64 = 8000;
-/// After an outage, rules first wait up to 68 s for the retries of senders.
+/// How long rules may take to recover. After an outage they first wait up to 68 s for senders to
+/// retry their writes.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Default)]
 pub(super) struct Ruler {
     alertmanager: Alertmanager,
     history: RefCell<History>,
-    /// A turn of each group before the faults.
+    /// The time of one turn of each group before the faults began. Recorded series are checked from
+    /// then on.
     first_turns_ms: RefCell<BTreeMap<String, i64>>,
-    /// Whether alerts must go on: the groups exist, and the cluster's time does not jump.
+    /// Whether alerts must fire without interruption. They must while the groups exist, unless the
+    /// nodes' clocks differ by an evaluation interval or more.
     is_continuous: Cell<bool>,
-    /// When writes of clients have failed for lack of a quorum.
+    /// The times at which writes of clients have failed for lack of a quorum.
     pub(super) failed_writes_ms: RefCell<BTreeSet<i64>>,
     /// By group, the turns in which the API has shown that [`PERIODIC`] could not be written.
     unwritten_turns_ms: RefCell<BTreeMap<String, BTreeSet<i64>>>,
@@ -58,12 +63,12 @@ fn has_second_alertmanager(plan: &Plan) -> bool {
     plan.moves == Moves::Scripted(Scenario::Progress(ProgressScenario::CannotReachAlertmanager))
 }
 
-/// Has the first Alertmanager close the connections of a node, or of none.
+/// Makes the first Alertmanager close all connections from `node`. `None` ends that.
 pub(super) fn block_alerts_of(sim: &Simulation, node: Option<&Machine>) {
     sim.ruler.alertmanager.blocked.set(node.map(|node| node.id));
 }
 
-/// The section `ruler` of a node's file.
+/// The `ruler` section of a node's configuration file.
 pub(super) fn settings(plan: &Plan) -> Value {
     let mut settings = json!({ "alertmanagers": [format!("http://{}", alertmanager::address())] });
     if has_second_alertmanager(plan) {
@@ -81,7 +86,7 @@ fn parse_time_ms(text: &Value) -> i64 {
     (ns / 1_000_000) as i64
 }
 
-/// Creates the groups if the run has any, and returns when their steady alerts fire.
+/// Creates the rule groups if the run has any, and waits until their [`STEADY`] alerts fire.
 pub(super) async fn prepare(sim: &Rc<Simulation>) {
     if !sim.plan.has_ruler {
         return;
@@ -120,7 +125,8 @@ async fn watch(sim: Rc<Simulation>) {
     }
 }
 
-/// Succeeds if all alerts of this name fire in Alertmanager, or if none does.
+/// Succeeds if all alerts with this name fire in Alertmanager, or, if `is_firing` is false, if none
+/// of them does.
 fn expect_firing(sim: &Simulation, name: &str, is_firing: bool) -> Result<(), String> {
     let other = Output::all(name).find(|one| sim.ruler.alertmanager.is_firing(one) != is_firing);
     other.map_or(Ok(()), |alert| Err(format!("{alert:?}")))
@@ -143,8 +149,9 @@ fn note_unwritten_turn(sim: &Simulation, group: &Value) {
     unwritten.entry(name).or_default().insert(parse_time_ms(&rule["lastEvaluation"]));
 }
 
-/// The turn that could not be written right before `turn_ms`, whose alert was last stored for
-/// `stored_ms`. The group may have waited for senders in between.
+/// The time of the last turn before `turn_ms` whose results could not be written, if there was one.
+/// `stored_ms` is the last turn that stored the alert. The failed turn need not directly precede
+/// `turn_ms`, because the group may have waited for senders in between.
 fn unwritten_turn(sim: &Simulation, group: &str, stored_ms: i64, turn_ms: i64) -> Option<i64> {
     let previous_ms = turn_ms - INTERVAL_MS;
     if sim.ruler.failed_writes_ms.borrow().range(previous_ms..turn_ms).next().is_some() {
@@ -153,7 +160,7 @@ fn unwritten_turn(sim: &Simulation, group: &str, stored_ms: i64, turn_ms: i64) -
     sim.ruler.unwritten_turns_ms.borrow().get(group)?.range(stored_ms..turn_ms).next_back().copied()
 }
 
-/// The groups as a node lists them. Their alerts are validated.
+/// Requests the rule groups from `node`, and validates the alerts that they list.
 async fn groups(sim: &Simulation, node: &Machine) -> Result<Vec<Value>, String> {
     let response = node.get("/api/v1/rules").await?;
     let groups = Vec::from_iter(list(&response["data"]["groups"]).cloned());
@@ -168,7 +175,8 @@ async fn groups(sim: &Simulation, node: &Machine) -> Result<Vec<Value>, String> 
             assert!(is_firing || alert.name != STEADY, "{node:?} lists {alert:?} as pending again");
             sim.count(Event::AlertStateValidated, 1);
 
-            // A failing rule lists what it knew last. In a turn, alerts change before the time.
+            // Checks the state only if it belongs to the listed turn. A failing rule lists its old
+            // alerts, and during a turn the alerts change before `lastEvaluation` does.
             let turn_ms = parse_time_ms(&rule["lastEvaluation"]);
             let value = listed["value"].as_str().and_then(|text| text.parse().ok());
             if rule["health"] == "ok" && value == alert.value(turn_ms) {
@@ -179,7 +187,8 @@ async fn groups(sim: &Simulation, node: &Machine) -> Result<Vec<Value>, String> 
     Ok(groups)
 }
 
-/// The last turn of each group, if all were later than `after_ms` and had no error.
+/// The time of each group's last turn. Fails unless all these turns were later than `after_ms` and
+/// had no error.
 pub(super) async fn turns_after(
     sim: &Simulation,
     node: &Machine,
@@ -215,7 +224,8 @@ pub(super) async fn count_stored(sim: &Simulation) -> Result<usize, String> {
     Ok(read_stored(sim.any_node(), Level::All).await?.iter().map(|one| one.points.len()).sum())
 }
 
-/// Waits until all groups run and have filled their gaps, and validates what they have stored.
+/// Waits until all groups are evaluated again and have made up for their missed turns, and
+/// validates the series that they have stored.
 async fn check_stored(sim: &Simulation, node: impl Fn() -> Result<Rc<Machine>, String>) {
     let begun_ms = now_ms() - sim.plan.skew_ms;
     let run = async || turns_after(sim, &*node()?, begun_ms).await;
@@ -234,8 +244,9 @@ async fn check_stored(sim: &Simulation, node: impl Fn() -> Result<Rc<Machine>, S
         let alert = Output::from_labels(|name| series.labels.get(name));
         let mut stored_ms = i64::MIN;
         for (ms, _) in series.points.iter().filter(|(_, value)| !is_stale(*value)) {
-            // After a turn that could not be written, a firing alert stays (decision 0069). Its
-            // condition must then have held at that turn.
+            // An alert keeps firing after a turn whose results could not be written, even if its
+            // condition has ended since (decision 0069). In that case the condition must have held
+            // at the failed turn.
             let turn_ms = ms + QUERY_OFFSET_MS;
             let is_kept = state == "firing" && alert.value(turn_ms).is_none();
             let unwritten_ms = unwritten_turn(sim, &alert.group, stored_ms, turn_ms);
@@ -251,7 +262,8 @@ async fn check_stored(sim: &Simulation, node: impl Fn() -> Result<Rc<Machine>, S
     sim.ruler.alertmanager.check_ended(sim, "expires");
 }
 
-/// Compares what a query would find at each turn. In a gap, that is the value of an earlier turn.
+/// Compares the value that an instant query of `output` would find at each turn with the expected
+/// value. After a missed turn the query finds an earlier turn's value, which is wrong.
 fn compare_recorded(
     sim: &Simulation,
     stored: &[Series],
@@ -278,17 +290,20 @@ fn compare_recorded(
     Ok(())
 }
 
-/// Checks the results, and deletes the groups so that the replicas can become equal.
+/// Validates what the rules have stored. Then deletes the groups, so that the writes end and the
+/// replicas can become equal.
 pub(super) async fn check_final(sim: &Simulation, end_moves: impl Fn() -> Result<(), String>) {
     if !sim.plan.has_ruler {
         return;
     }
 
-    // On a distant node a turn can take its whole interval, which leaves no time to fill gaps.
+    // With a high network latency a turn can take its whole interval, which leaves no time to make
+    // up for missed turns.
     network::end_latency(sim);
     check_stored(sim, || end_moves().map(|()| Rc::clone(sim.any_node()))).await;
 
-    // A leader whose clock was before the start of an alert cannot restore it, and starts over.
+    // A new leader whose clock was earlier than the start of an alert cannot restore the alert, and
+    // makes it pending again. Waits until such alerts fire.
     until("a leader does not fire its alerts", async || {
         let groups = groups(sim, sim.any_node()).await?;
         let mut rules = groups.iter().flat_map(|group| list(&group["rules"]));

@@ -1,9 +1,14 @@
-//! Scripted faults around one shard move. Each is an order of events that chance would hardly
-//! produce, and in which only one rule of the protocol keeps a sample from being lost.
+//! Scripted faults around one shard move. Each script forces an order of events that random faults
+//! would hardly produce, and in which only one rule of the protocol keeps a sample from being lost.
 //!
-//! Unless a scenario says otherwise, `a`, `b` and the leaver `l` own all shards, and the joiner `n`
-//! replaces `l`. No other client runs: its writes would bring along what a node has overlooked. The
-//! ledger judges every response, and [`super::settle`] follows as in every run.
+//! Unless a scenario says otherwise, the nodes `a`, `b` and `l` own all shards, and the *joiner*
+//! `n` replaces the *leaver* `l`. The joiner copies the shards in *rounds*. Then the shards are
+//! *frozen*: the leaver stops serving them, and the joiner makes its last round. The *finish* makes
+//! the joiner an owner. A *thaw* instead ends the freeze, and the leaver serves again.
+//!
+//! No other client runs, since catching up with its writes would also fetch the samples that a node
+//! has overlooked. The ledger validates every response, and [`super::settle`] follows as in every
+//! run.
 
 use super::etcd::Behavior;
 use super::moves::Operation;
@@ -17,9 +22,9 @@ use m3_io::{race, spawn_join};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Long enough for a node to find that a peer is down, and to do without it.
+/// Long enough for a node to notice that a peer is down, and to stop waiting for the peer.
 const TIMED_OUT_MS: u64 = 7000;
-/// Long enough for a node to start and find its peers, or to read their journals.
+/// Long enough for a node to start and connect to its peers, or to catch up from their journals.
 const LINKED_MS: u64 = 2000;
 /// Long enough for every node to have run a repair.
 const SWEPT_MS: u64 = 5500;
@@ -81,7 +86,8 @@ pub(super) async fn play(sim: &Rc<Simulation>, scenario: Scenario) {
     sim.machines.iter().for_each(|node| node.resume_disk());
 }
 
-/// A joiner that still copies must not make a majority with one owner.
+/// A partition leaves the joiner, which is still copying, with one owner. These two nodes must not
+/// count as a majority.
 async fn split_while_copying(stage: &Stage) {
     let [a, b, l, n] = stage.nodes();
     stage.replace_until(Step::Freeze).await;
@@ -89,7 +95,8 @@ async fn split_while_copying(stage: &Stage) {
     stage.write_and_read_everywhere().await;
 }
 
-/// One source is not enough while the two others, which are a majority, know of no freeze.
+/// The joiner reaches only `a`. It must not finish with the samples of `a` alone, because `b` and
+/// `l` do not know of the freeze and still accept writes as a majority.
 async fn split_at_freeze(stage: &Stage) {
     let [a, b, l, n] = stage.nodes();
     stage.replace_until(Step::Freeze).await;
@@ -98,7 +105,8 @@ async fn split_at_freeze(stage: &Stage) {
     stage.write_and_read_everywhere().await;
 }
 
-/// A frozen leaver must not make a majority with an owner that does not hear of the finish.
+/// A partition cuts off the frozen leaver and `a`, which do not learn that the move finishes. These
+/// two nodes must not count as a majority.
 async fn split_at_finish(stage: &Stage) {
     let [a, b, l, n] = stage.nodes();
     stage.replace_until(Step::Finish).await;
@@ -107,7 +115,8 @@ async fn split_at_finish(stage: &Stage) {
     stage.write_and_read_everywhere().await;
 }
 
-/// Two owners respond to the joiner, but do not have the freeze on disk, and start without it.
+/// `b` and `l` respond to the joiner before they have saved the freeze to disk. Then they lose
+/// power and restart with the old placement, so the joiner must not have relied on their responses.
 async fn stale_sources(stage: &Stage) {
     let [a, b, l, n] = stage.nodes();
     stage.replace_until(Step::Freeze).await;
@@ -122,8 +131,8 @@ async fn stale_sources(stage: &Stage) {
     stage.write_and_read_everywhere().await;
 }
 
-/// The owners that stay take writes under the old placement after the joiner has begun to serve.
-/// Their journals do not name the joiner for these.
+/// `a` and `b` accept a write under the old placement after the joiner has begun to serve. Their
+/// journals do not list the joiner as a replica of that write, but it must still be readable there.
 async fn stale_majority(stage: &Stage) {
     let [a, b, _, n] = stage.nodes();
     stage.replace_until(Step::Freeze).await;
@@ -139,8 +148,8 @@ async fn stale_majority(stage: &Stage) {
     stage.read(&[n]).await;
 }
 
-/// Leaves `b` without what is written through `a` now, and the joiner with the leaver as its only
-/// way to get it.
+/// Writes samples that reach only `a` and the leaver. The joiner is cut off from `a`, so it can get
+/// the samples only from the leaver.
 async fn write_to_a_and_leaver(stage: &Stage) {
     let [a, b, l, n] = stage.nodes();
     stage.cut(&[b], &[a, l]);
@@ -148,8 +157,8 @@ async fn write_to_a_and_leaver(stage: &Stage) {
     stage.write(&[a]).await;
 }
 
-/// An owner loses its disk, and bootstraps under the old placement from a leaver that has freed
-/// its shards. Only the joiner has the samples.
+/// `a` loses its disk, and bootstraps under the old placement from the leaver, which has already
+/// freed its shards. Only the joiner still has the samples, so that bootstrap must not count.
 async fn stale_bootstrap(stage: &Stage) {
     let [a, b, l, n] = stage.nodes();
     stage.replace_until(Step::Freeze).await;
@@ -168,7 +177,8 @@ async fn stale_bootstrap(stage: &Stage) {
     stage.read(&[a, b]).await;
 }
 
-/// The leaver admits writes before the freeze, and syncs them after the last round.
+/// The leaver accepts writes before the freeze, but its commit log is slow to sync them. The
+/// joiner's last round must not miss these writes.
 async fn slow_sync(stage: &Stage) {
     let [a, b, l, n] = stage.nodes();
     stage.replace_until(Step::Freeze).await;
@@ -185,8 +195,8 @@ async fn slow_sync(stage: &Stage) {
     stage.read(&[b, n]).await;
 }
 
-/// Reads begin before the freeze, and go on when the leaver has freed the only shard. They wait for
-/// `a`, which is its second replica.
+/// Reads begin before the freeze, and wait for `a`, the second replica of the only shard. They
+/// continue only after the leaver has freed the shard, and must not return an incomplete result.
 async fn slow_read(stage: &Stage) {
     let [a, _, l, _] = stage.nodes();
     stage.replace_until(Step::Freeze).await;
@@ -199,13 +209,14 @@ async fn slow_read(stage: &Stage) {
     reads.await;
 }
 
-/// A write and a deletion reach the joiner by its last round alone.
+/// A write and a deletion can reach the joiner only in its last round.
 async fn last_changes(stage: &Stage) {
     let [a, b, l, n] = stage.nodes();
     stage.replace_until(Step::Freeze).await;
     write_to_a_and_leaver(stage).await;
 
-    // Its response waits for `b`, and meanwhile the joiner would ask for missed deletions.
+    // The deletion runs in the background, because its response waits for the unreachable `b`. In
+    // that time the joiner would get the deletion by polling for missed deletions.
     let sim = Rc::clone(&stage.sim);
     let through = Rc::clone(a);
     let of = Rc::clone(l);
@@ -216,7 +227,7 @@ async fn last_changes(stage: &Stage) {
     stage.read(&[b, n]).await;
 }
 
-/// The only owner takes writes while the rounds of a distant joiner run.
+/// The only owner accepts writes while a joiner with a high network latency copies in rounds.
 async fn writes_during_rounds(stage: &Stage) {
     let [_, _, l, n] = stage.nodes();
     let sim = &stage.sim;
@@ -234,8 +245,8 @@ async fn writes_during_rounds(stage: &Stage) {
     stage.read(&[n]).await;
 }
 
-/// A shard that is about to have two owners is frozen. One copy is no majority of it, since the
-/// disk with that copy may be lost afterwards.
+/// A shard that will have two owners is frozen, and its remaining owner cannot reach the joiner. A
+/// write to that owner alone must not be acknowledged, since the owner loses its disk afterwards.
 async fn write_without_joiner(stage: &Stage) {
     let [a, _, l, n] = stage.nodes();
     let (operation, owner) = match stage.sim.plan.replicas {
@@ -249,15 +260,17 @@ async fn write_without_joiner(stage: &Stage) {
     stage.wipe(owner).await;
 }
 
-/// Writes while shards are frozen, which the journals of the other owners list for nobody else.
+/// Begins `operation`, and writes while its shards are frozen. The journals of the serving owners
+/// list these writes neither for the leaver nor for the joiner.
 async fn write_while_frozen(stage: &Stage, operation: Operation) {
-    // By then the nodes have saved their positions in these journals.
+    // Waits until the nodes have saved their positions in each other's journals.
     stage.wait(4000).await;
     stage.begin_until(operation, Step::Finish).await;
     stage.write(&stage.nodes()).await;
 }
 
-/// Of four nodes one is removed. The others gain shards of peers whose journals they follow.
+/// One of four nodes is removed. Each remaining node gains shards whose other owners it already
+/// catches up from, and must still get the writes that these shards received during the freeze.
 async fn writes_before_gain(stage: &Stage) {
     write_while_frozen(stage, Operation::Remove(Rc::clone(&stage.leaver))).await;
     stage.finish().await;
@@ -265,7 +278,8 @@ async fn writes_before_gain(stage: &Stage) {
     stage.read(&[&stage.a]).await;
 }
 
-/// The leaver serves again after `step`, and lacks what was written while it did not.
+/// `step`, a thaw or a cancel, makes the leaver serve again. Reads through the leaver must include
+/// the writes that it missed during the freeze.
 async fn writes_before_return(stage: &Stage, step: Step) {
     write_while_frozen(stage, stage.replacement()).await;
     take_back(stage, step).await;
@@ -273,7 +287,8 @@ async fn writes_before_return(stage: &Stage, step: Step) {
     stage.read(&[&stage.leaver]).await;
 }
 
-/// Ends a freeze by a thaw or a cancel, while its finish is held. The next freeze is held too.
+/// Ends a freeze by `step`, a thaw or a cancel, while etcd holds back the finish. etcd holds back
+/// the next freeze too.
 async fn take_back(stage: &Stage, step: Step) {
     stage.sim.etcd.hold(&[Step::Freeze, Step::Finish]);
     if step == Step::Cancel {
@@ -283,8 +298,8 @@ async fn take_back(stage: &Stage, step: Step) {
     assert!(is_taken, "a freeze does not end by {step:?} within {TIMEOUT:?}");
 }
 
-/// A finish is delayed until the shards have been served again, after a thaw or a cancel. Neither
-/// it nor its last round may count for the move that follows.
+/// etcd delays a finish until a thaw or a cancel has let the leaver serve again. Neither the
+/// delayed finish nor the last round before it may complete the move that follows.
 async fn overtaken_finish(stage: &Stage) {
     let [_, b, _, n] = stage.nodes();
     let etcd = &stage.sim.etcd;
@@ -308,7 +323,8 @@ async fn overtaken_finish(stage: &Stage) {
     stage.read(&[b, n]).await;
 }
 
-/// Of the two owners with a sample, one loses its disk and the other is out of reach.
+/// Two owners have a sample. One of them loses its disk, and the joiner cannot reach the other. The
+/// move must not lose the sample.
 async fn source_loses_disk(stage: &Stage) {
     let [a, b, l, n] = stage.nodes();
     let [wiped, apart]: [Node<'_>; 2] = if stage.sim.chance(500) { [a, l] } else { [l, a] };
@@ -323,8 +339,8 @@ async fn source_loses_disk(stage: &Stage) {
     stage.read(&[b, n]).await;
 }
 
-/// After the finish the leaver loses its disk, and starts beside an owner that knows of no freeze,
-/// while etcd's watches lag.
+/// After the finish, the leaver loses its disk. It restarts while etcd's watches lag, and reaches
+/// only `b`, which does not know of the freeze. These two nodes must not count as a majority.
 async fn leaver_loses_disk(stage: &Stage) {
     let [a, b, l, n] = stage.nodes();
     stage.replace_until(Step::Freeze).await;
@@ -353,13 +369,14 @@ async fn joiner_loses_disk(stage: &Stage) {
     stage.read(&[b, n]).await;
 }
 
-/// The joiner's commit log does not sync what its last round brings, and then the power fails.
+/// The joiner's commit log cannot sync the samples of the last round, and then its power fails.
 async fn joiner_loses_power(stage: &Stage) {
     let [a, b, l, n] = stage.nodes();
     stage.replace_until(Step::Freeze).await;
     write_to_a_and_leaver(stage).await;
 
-    // Another block is another frame, which is not even written before the first is synced.
+    // Samples of another block go into a second frame of the commit log. That frame is not even
+    // written until the first is synced, so the power cut is sure to lose it.
     let _ = writers::write_all_series(&stage.sim, a, writers::LATE_MS).await;
     n.stall_log();
     stage.release_for(LINKED_MS).await;
@@ -370,7 +387,8 @@ async fn joiner_loses_power(stage: &Stage) {
     stage.read(&[b, n]).await;
 }
 
-/// The joiner may have fewer series than its shards have. A move ignores that limit.
+/// The joiner's series limit is lower than the number of series in its shards. The move must ignore
+/// the limit.
 async fn joiner_at_limit(stage: &Stage) {
     let n = &stage.joiner;
     let restart = async |series_max| {
@@ -384,15 +402,17 @@ async fn joiner_at_limit(stage: &Stage) {
     stage.send(stage.replacement()).await;
     stage.wait(500).await;
 
-    // The limit is on series in memory. What the leaver has flushed comes as files.
+    // The limit counts only series in memory, and flushed samples move as files. So the leaver gets
+    // new samples, which it has not flushed.
     stage.write(&[&stage.leaver]).await;
     stage.release_for(2 * LINKED_MS).await;
     stage.read(&[n]).await;
     restart(0).await;
 }
 
-/// Of four nodes one is removed. The others get files of blocks whose digests they have cached.
-/// With outdated digests they would hide these samples from repairs, and never be found equal.
+/// One of four nodes is removed. The other nodes receive files for blocks whose digests they have
+/// cached, and must recompute these digests. Outdated digests would hide the new samples from
+/// repair, which would then keep finding differences between equal replicas.
 async fn files_beside_files(stage: &Stage) {
     let differing_blocks = async || {
         let status = stage.a.get("/api/v1/status/cluster").await.expect("nothing fails");

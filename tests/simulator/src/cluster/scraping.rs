@@ -1,8 +1,10 @@
-//! Random schedules against scraping: crashes, lost disks, moves, partitions, wrong clocks and an
-//! etcd that is down, beside a tenant over its limit. Faults of Kubernetes' API server follow.
+//! Random runs with scrape targets, under crashes, lost disks, moves, partitions, wrong clocks and
+//! outages of etcd, while one tenant exceeds its series limit. Each run ends with faults of the
+//! Kubernetes API server.
 //!
-//! Always holds: `up` says what the target does, no series is stale while its target exposes it,
-//! and no two scrapes in a row are missing. A series that ends gets its marker, whoever scraped it.
+//! Always holds: `up` reflects the real state of the target, no series is stale while its target
+//! exposes it, and no two scrapes in a row are missing. A series that ends gets a stale marker,
+//! whichever node scraped it.
 
 mod kubernetes;
 
@@ -27,7 +29,7 @@ const INTERVAL_MS: i64 = 15_000;
 /// The targets and their discovery, on the machine of the clients.
 #[derive(Default)]
 struct Exporters {
-    /// To the healthy targets.
+    /// The number of scrapes that the healthy targets have served.
     requests: Cell<usize>,
     are_removed: Cell<bool>,
     are_down: Cell<bool>,
@@ -98,7 +100,7 @@ impl Exporters {
         let before = self.requests.get();
         wait_intervals(2).await;
         let requests = self.requests.get() - before;
-        // A target may be due at the very end.
+        // A scrape that is due exactly at the end of the wait may or may not be counted.
         assert!(requests.abs_diff(2 * TARGETS) <= 1, "{requests} requests in two intervals");
     }
 }
@@ -141,7 +143,8 @@ pub(super) async fn play(sim: &Rc<Simulation>) {
     }
 }
 
-/// Targets are up as soon as they are back, even if their owner does not reach them.
+/// The targets go down for two intervals. `up` must be 1 soon after they are back, even for the
+/// targets whose owning node is cut off from them.
 async fn check_short_outage(sim: &Simulation, exporters: &Exporters) {
     let cuts = Cuts::between(&sim.world, &[any_member(sim).id], &[HostId::FIRST]);
     wait_intervals(3).await;

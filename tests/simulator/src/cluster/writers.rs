@@ -1,4 +1,5 @@
-//! The clients that change samples: a writer at each node, and one that deletes at any.
+//! The clients that change samples: a writer for each node, and one client that sends deletions to
+//! random nodes.
 
 use super::ledger::{Ledger, SampleRange};
 use super::machine::Machine;
@@ -15,24 +16,27 @@ use std::ops::RangeInclusive;
 use std::rc::Rc;
 
 const DELETE_SERIES: &str = "/api/v1/admin/tsdb/delete_series";
-/// The series of a writer.
+/// The number of series of each writer.
 pub(super) const SERIES: u64 = 12;
-/// How many of its series a writer writes at a time. The others may lose their ordinals meanwhile.
+/// How many of its series a writer writes at a time. The nodes may evict the writer's other series
+/// meanwhile, which invalidates their ordinals.
 const SERIES_AT_ONCE: u64 = 4;
-/// The time of the first out-of-order sample: in the block before, and where query results are
-/// cached.
+/// The timestamp of the first out-of-order sample. It is in the block before the start of the run,
+/// and old enough that query results for it are cached.
 pub(super) const LATE_MS: i64 = EPOCH_MS - 400_000;
-/// Out-of-order samples have so few timestamps that they often correct each other.
+/// The number of timestamps for out-of-order samples. It is small, so that these samples often
+/// overwrite each other.
 const LATE_TIMES: u64 = 3;
-/// The time of the first sample in runs with a history, of one in the next block, with which it is
-/// merged into a period, and of a later one. Queries that count samples do not reach back to them.
+/// The first of the three timestamps that [`write_history`] writes. [`OLDER_MS`] is in the next
+/// block, so that the two blocks are merged into a period. The queries that count samples do not
+/// reach back to any of the three.
 pub(super) const OLDEST_MS: i64 = EPOCH_MS - 7 * 3_600_000;
 const OLDER_MS: i64 = EPOCH_MS - 5 * 3_600_000;
 const OLD_MS: i64 = EPOCH_MS - 3 * 3_600_000;
 
 type Samples = BTreeMap<SampleKey, u64>;
 
-/// The series that the writer at a node begins. Others may correct them.
+/// The series of the writer at `node`. Other writers may overwrite their samples.
 pub(super) fn series_of(node: &Machine) -> RangeInclusive<u32> {
     let first = u32::from(node.id.0) << 16;
     first..=first + SERIES as u32 - 1
@@ -55,15 +59,16 @@ pub(super) async fn write(sim: Rc<Simulation>, node: Rc<Machine>) {
         if sent.is_err() && sim.chance(300) {
             let _ = send(&sim, other, &mut other.client(), &samples).await;
         } else if sent.is_ok() && sim.chance(100) {
-            // At once, before the last replica has it.
+            // Reads at once, before the write has reached the last replica.
             let _ = readers::samples(&sim, other, Level::Majority, Some(&node)).await;
         }
         sim.pause(1, 250 * sim.machines.len() as u64).await;
     }
 }
 
-/// Fills blocks that have ended, which are merged and move as files. With windows of seconds, a
-/// joiner would recompute those of all the hours since.
+/// Writes samples into past blocks, so that the run has blocks to merge and to move as files. Runs
+/// that downsample get none: their windows last seconds, and a joining node would recompute all
+/// windows of the hours since.
 pub(super) async fn write_history(sim: &Simulation) {
     if sim.plan.accepts_old_samples() && !sim.plan.has_windows {
         for ms in [OLDEST_MS, OLDER_MS, OLD_MS] {
@@ -73,8 +78,8 @@ pub(super) async fn write_history(sim: &Simulation) {
     }
 }
 
-/// Fails the run unless every node reads all acknowledged samples, for runs that end without
-/// comparing their replicas.
+/// Fails the run unless every node returns all acknowledged samples. This is for runs that end
+/// without comparing their replicas.
 pub(super) async fn check_history(sim: &Simulation) {
     for node in sim.members() {
         let read = async || readers::samples(sim, &node, Level::Majority, None).await;
@@ -92,12 +97,12 @@ pub(super) async fn write_all_series(
     send(sim, node, &mut node.client(), &samples).await
 }
 
-/// A random value, so that the larger one is not always the later one.
+/// A random value, so that of two writes for one timestamp the later is not always the larger.
 fn any_value(sim: &Simulation) -> u64 {
     1 + sim.below(1_000_000)
 }
 
-/// Samples of this moment, for some series from `first` on.
+/// Samples with the current time, for some of the [`SERIES_AT_ONCE`] series from number `first` on.
 pub(super) fn fresh(sim: &Simulation, node: &Machine, first: u64) -> Samples {
     let sample = |_| {
         let number = (first + sim.below(SERIES_AT_ONCE)) % SERIES;
@@ -106,7 +111,7 @@ pub(super) fn fresh(sim: &Simulation, node: &Machine, first: u64) -> Samples {
     (0..=sim.below(6)).map(sample).collect()
 }
 
-/// New values for what any writer has written, and out-of-order samples.
+/// Samples that overwrite earlier samples of any writer, or that are out of order.
 fn corrections(sim: &Simulation) -> Samples {
     sim.count(Event::Correction, 1);
     let known: Vec<SampleKey> = sim.ledger.borrow().keys().collect();
@@ -183,7 +188,7 @@ async fn record(
         sim.ruler.failed_writes_ms.borrow_mut().insert(now_ms());
     }
 
-    // A sender drops samples that get this status.
+    // A sender does not retry after a 4xx status, so the samples would be lost.
     assert!(!is_blamed, "a valid write is rejected permanently: {done:?}");
     if done.is_ok() {
         ledger.borrow_mut().ack(id, now_ms());
@@ -236,7 +241,8 @@ pub(super) async fn delete_all_series(sim: &Simulation, node: &Machine, writer: 
     send_deletion(sim, &sim.ledger, node, &query, range).await;
 }
 
-/// Returns whether the deletion was acknowledged.
+/// Sends the deletion `query`, which covers `range`, and records it in `ledger`. Returns whether
+/// the deletion was acknowledged.
 pub(super) async fn send_deletion(
     sim: &Simulation,
     ledger: &RefCell<Ledger>,

@@ -92,7 +92,8 @@ fn labels(pairs: &[(&str, &str)]) -> Labels {
     Labels::from_pairs(pairs.iter().copied()).expect("valid labels")
 }
 
-/// Writes a block into `dir` with what `fill` passes, and returns its directory.
+/// Writes a block into `dir` with the samples that `fill` sends to its sink, and returns the
+/// block's directory.
 fn write(dir: &Path, fill: impl FnOnce(&mut dyn Sink) -> Result<(), MigrationError>) -> PathBuf {
     let mut writer = BlockWriter::create(dir, i64::MIN..i64::MAX).expect("a new block");
     fill(&mut writer).expect("samples within the block");
@@ -345,8 +346,8 @@ fn invalid_histograms_are_rejected_and_the_others_are_read() {
     assert_eq!(kept.rejected, [(1, "histogram with a bucket count of -1".to_owned())]);
 }
 
-/// In version 1 references are offsets, series are not aligned, and the list of all series need not
-/// be the first.
+/// In index version 1, symbol references are byte offsets, series are not aligned, and the postings
+/// list of all series need not be the first list.
 #[test]
 fn index_version_1_is_read_and_invalid_labels_are_rejected() {
     let dir = TempDir::in_memory("tsdb");
@@ -360,7 +361,7 @@ fn index_version_1_is_read_and_invalid_labels_are_rejected() {
         at as u64
     };
 
-    // At the offsets 13, 14, 16 and 18.
+    // The four symbols are at the offsets 13, 14, 16 and 18.
     let symbols_at = section(&mut file, 4, b"\x00\x01a\x01b\x01\xff");
     let mut ids = Vec::new();
     for labels in [[14, 16, 16, 13], [14, 18, 16, 14], [14, 14, 14, 16]] {

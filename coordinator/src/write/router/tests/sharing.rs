@@ -7,8 +7,8 @@ const CORES: u16 = 4;
 const SERIES: usize = 20_000;
 const SERIES_PER_REQUEST: usize = 100;
 
-/// Routes the series from number `first` on, whose owners report their numbers as ordinals. Returns
-/// how many were sent by ordinal.
+/// Routes a request with the series from number `first` on. The cores report each series' number as
+/// its ordinal. Returns how many samples were sent by ordinal.
 fn write(router: &mut Router, first: usize) -> usize {
     let mut request = WriteBatch::default();
     for number in first..first + SERIES_PER_REQUEST {
@@ -91,7 +91,7 @@ fn threads_never_get_the_ordinal_of_another_series() {
         }
     });
 
-    // What was lost in a copy is learned again.
+    // Routes that were lost while the growing table was copied are learned again.
     write_all(&mut new_router());
     assert_eq!(write_all(&mut new_router()), SERIES);
 }
@@ -113,7 +113,7 @@ fn a_large_table_grows_in_slices_and_keeps_what_is_learned_meanwhile() {
         write(&mut router, requests.next().unwrap());
     }
 
-    // Entries that are copied already get new ordinals.
+    // Gives new ordinals to entries that have already been copied to the larger table.
     let count = requests.next().unwrap();
     let write_again = |router: &mut Router| -> usize {
         (0..count).step_by(SERIES_PER_REQUEST).map(|first| write(router, first)).sum()
@@ -146,7 +146,8 @@ fn an_eviction_forgets_only_the_routes_of_its_core() {
     let stale = Vec::from_iter(positions.map(|position| LearnedSeries { position, series: 7 }));
     learn(&mut router, 2, &in_progress[2], &stale);
 
-    // A core that has had no write yet was not told to forget.
+    // The sibling router is new, so it was never told to forget. It must not use the old routes
+    // either.
     for router in [&mut router.sibling(), &mut router] {
         assert_eq!(known_by_core(&router.split(&request, vec![true]).shares), expected);
     }

@@ -1,7 +1,12 @@
-//! Schedules that take several delays in the right order, which chance would rarely find.
+//! Scripted races, which need several delays in an order that random runs would rarely produce.
 //!
-//! In most, a replica adopts an object that its uploader has meanwhile replaced, while garbage
-//! collection is at some step of deleting it. The server holds the requests of both.
+//! A replica *adopts* an object when it uses another replica's upload instead of making its own.
+//! The adopter writes a claim of the object, and then checks that the object has no *mark*, which
+//! garbage collection writes before it deletes an object.
+//!
+//! In the first four races, a replica adopts an object that its uploader has already replaced,
+//! while garbage collection is deleting the object. The simulated S3 server holds back the requests
+//! of the adopter and the collector to force their order.
 
 use super::database::Database;
 use super::request::Request;
@@ -26,39 +31,44 @@ const PASS_MS: u64 = 2 * TIMING.collect_every.as_millis() as u64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cluster) enum Race {
-    /// The adopter's claim arrives after the object and its mark are gone.
+    /// The adopter's claim arrives after the object and its mark have been deleted.
     ClaimAfterDeletion,
-    /// It arrives during the deletion, which lands after the adopter looks for the mark.
+    /// The adopter's claim arrives while the object's deletion is in flight. The deletion takes
+    /// effect after the adopter has checked for the mark.
     DeletionAfterCheck,
-    /// The same, but the deletions of object and mark land before it looks.
+    /// The adopter's claim arrives while the object's deletion is in flight. The object and its
+    /// mark are both deleted before the adopter checks for the mark.
     DeletionBeforeCheck,
-    /// The mark lands after the adoption. Then the adopter renews its claim whenever the collector
-    /// has listed it.
+    /// The mark is written after the adoption. The collector's reads of claims are then so slow
+    /// that the adopter always replaces its claim between the collector's listing and reading it.
     MarkAfterAdoption,
-    /// A replica learns of a rewritten object, and perhaps only then of the deletion in it.
+    /// A replica learns of an object that was rewritten without some deleted samples, possibly
+    /// before it learns of that deletion.
     ObjectBeforeDeletion,
-    /// A replica cleans its files, and only then learns of the object without the deleted samples.
+    /// A replica cleans its tombstones before it learns of the rewritten object that lacks the
+    /// deleted samples.
     CleaningBeforeObject,
-    /// The shards of an object get different replicas, and some of them a new object.
+    /// A move gives the shards of one object different replicas, and then only some of these shards
+    /// get a new object.
     RewriteAfterMove,
-    /// Samples are deleted and cleaned while their stub is quarantined.
+    /// Samples are deleted and the tombstones are cleaned while the samples' stub is quarantined.
     DeletionOverCorruptStub,
     /// A shard moves while its object is missing.
     MoveOfMissingObject,
-    /// Several queries meet a corrupt stub while it is quarantined and restored.
+    /// Several queries need a corrupt stub while it is being quarantined and restored.
     ReadsOfCorruptStub,
-    /// Stubs are removed under a running node, or together with its commit log.
+    /// Stubs are removed from the disk while their node runs, or together with its commit log.
     RemovalOfStubs,
-    /// Queries meet a bucket that throttles them, or is unreachable.
+    /// The bucket throttles the reads of queries, or is unreachable.
     ThrottledReads,
-    /// A node restarts so often that no run lasts a day.
+    /// A node restarts so often that it never stays up for a day.
     FrequentRestarts,
     /// Snapshots are created and removed while claims are written.
     FrequentSnapshots,
 }
 
 impl Race {
-    /// Those that share seeds in rotation.
+    /// The races that one seed in 45 cycles through. The other races have seeds of their own.
     pub(in crate::cluster) const ALL: [Self; 11] = [
         Self::ClaimAfterDeletion,
         Self::DeletionAfterCheck,
@@ -73,7 +83,8 @@ impl Race {
         Self::RemovalOfStubs,
     ];
 
-    /// The number of nodes, of those in the first placement, and of replicas.
+    /// The number of nodes, the number of nodes in the first placement (0 for standalone nodes),
+    /// and the replication factor.
     pub(in crate::cluster) const fn cluster(self) -> (u8, u8, u8) {
         match self {
             Self::ObjectBeforeDeletion => (3, 3, 3),
@@ -113,7 +124,8 @@ impl Race {
         let mark = mark_key(object);
         let is_gone = |key: &str| !server.storage.borrow().stored.contains_key(key);
 
-        // The adopter keeps whatever stub it gets, since it cannot read the next object.
+        // Keeps the adopter from reading any other object. Otherwise it could hide a stub of the
+        // deleted object by adopting the object's successor.
         let own = key.clone();
         let _reading = server.hold(move |request| {
             let is_other = request.key.contains("/objects/") && request.key != own;
@@ -126,7 +138,8 @@ impl Race {
             _ => Some(hold_one(sim, "DELETE", &key)),
         };
         database.write(500).await;
-        // If both replicas have uploaded the period, the collector may be ahead of its gate.
+        // If both replicas have uploaded the period, the object may have been collected before the
+        // server began to hold the collector's request.
         wait("the object is not collected", || {
             let is_held = collecting.as_ref().is_some_and(|gate| gate.caught.get().is_some());
             is_held || is_gone(&key) && is_gone(&mark)
@@ -175,7 +188,8 @@ async fn pause(sim: &Simulation, ms: u64) {
     disks::check(sim);
 }
 
-/// Has one replica upload an object, and holds the other's claim of it.
+/// Lets one replica upload an object, and holds back the other replica's claim of that object.
+/// Returns the gate that holds the claim, the adopting replica, and the object.
 async fn hold_adopters_claim(
     sim: &Rc<Simulation>,
     database: &mut Database<'_>,
@@ -203,7 +217,7 @@ async fn hold_adopters_claim(
     (claiming, adopter, object)
 }
 
-/// Writes samples, and waits until all replicas have a stub of them.
+/// Writes old samples, and waits until every replica has the stub of an uploaded object.
 pub(super) async fn upload(sim: &Simulation, database: &mut Database<'_>) {
     let nodes = database.members();
     let has_stub = |node: &Rc<Machine>| !disks::objects(sim, node).is_empty();
@@ -211,7 +225,8 @@ pub(super) async fn upload(sim: &Simulation, database: &mut Database<'_>) {
     wait("a replica has no stub", || nodes.iter().all(has_stub)).await;
 }
 
-/// Only a tombstone hides the deleted samples of an object that another replica is to rewrite.
+/// Cleans tombstones while another replica has yet to rewrite the object. Until that rewrite only
+/// the tombstone hides the object's deleted samples, so cleaning must not bring them back.
 async fn clean_early(sim: &Simulation, database: &mut Database<'_>) {
     upload(sim, database).await;
     pause(sim, 500).await;
@@ -223,7 +238,8 @@ async fn clean_early(sim: &Simulation, database: &mut Database<'_>) {
     }
 }
 
-/// A replica must keep reading an object for the shards that its successor lacks.
+/// Rewrites an object after a move. If the new object has only some of the old object's shards, a
+/// replica must keep its stub of the old object for its remaining shards.
 async fn rewrite_after_move(sim: &Simulation, database: &mut Database<'_>) {
     upload(sim, database).await;
     let operation = Operation::Add(sim.spares().pop().expect("one node is left"));
@@ -245,14 +261,17 @@ async fn rewrite_after_move(sim: &Simulation, database: &mut Database<'_>) {
     }
 }
 
-/// A replica must keep an object until it has the deletions that were applied to it. They may be
-/// lost with the others' disks, and it would lack samples that nobody has deleted.
+/// One replica misses a deletion, and the other replicas rewrite the object without the deleted
+/// samples. The first replica must keep the old object until it has received the deletion.
+/// Otherwise, if the deletion were lost with the others' disks, samples would be missing that no
+/// recorded deletion explains.
 async fn miss_deletion(sim: &Simulation, database: &mut Database<'_>) {
     let nodes = sim.shuffle(database.members());
     let (behind, others) = nodes.split_first().expect("there are replicas");
     upload(sim, database).await;
 
-    // Long enough for its connections to end, with the deletion in them.
+    // The pause lets the isolated replica's connections time out. Otherwise they would deliver the
+    // deletion when the partition heals.
     let cuts = Cuts::from_nodes(sim, behind.id);
     pause(sim, 4000).await;
     let before = disks::objects(sim, behind);
@@ -268,7 +287,8 @@ async fn miss_deletion(sim: &Simulation, database: &mut Database<'_>) {
             break;
         }
 
-        // It may merge its objects itself, without the deletion.
+        // The replica may merge its old objects into a new one. The old objects still count as kept
+        // if that merge applied no deletion.
         let stubs = disks::stubs(sim, behind).into_iter().map(|(_, stub)| stub.object);
         let merged = stubs.filter(|object| object.deletions.is_empty()).flat_map(|of| of.inputs);
         let mut kept = disks::objects(sim, behind);

@@ -10,19 +10,22 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A run is long enough to save ten seconds of its uptime before a crash.
+/// How long the node stays up between two restarts. That is long enough to save ten seconds of
+/// uptime to disk before a crash.
 const RUN: Duration = Duration::from_secs(14);
-/// More than two whole runs, and less than what four have saved.
+/// The shortened day after which old claims are deleted. It is longer than two whole runs of the
+/// node (28 s), and shorter than the uptime that four runs save (at least 40 s).
 const DAY: Duration = Duration::from_secs(33);
 const RUNS: u32 = 6;
 
-/// The claim of each run must stay for a day of uptime, however it is divided, and then go.
+/// Restarts a node again and again. The claim from each start must be kept for a day of total
+/// uptime, summed over the restarts, and must then be deleted.
 pub(super) async fn restart_often(sim: &Simulation, database: &mut Database<'_>) {
     upload_and_trim(sim, database).await;
     let node = database.any_member();
     set_day(&node, DAY);
     if sim.plan.free_after.is_none() {
-        // The uptime is saved more often if this is short.
+        // A shorter `blocks.freeAfter` makes the node save its uptime more often.
         node.settings.borrow_mut().config.free_after = HOUR / 2;
     }
 
@@ -49,7 +52,8 @@ async fn restart(sim: &Simulation, node: &Rc<Machine>) {
     soon("a node is not ready", async || node.ready().await).await;
 }
 
-/// A snapshot is renamed when it is finished and when it is removed. No claim may fail on that.
+/// Creates and removes snapshots while the node renews its claim. A snapshot's directory is renamed
+/// when it is finished and when it is removed, which must not make a renewal fail.
 pub(super) async fn snapshot_often(sim: &Simulation, database: &mut Database<'_>) {
     upload_and_trim(sim, database).await;
     let node = database.any_member();

@@ -1,5 +1,5 @@
-//! One node is up, but does only a part of its work. The others must serve as if it were down, and
-//! the status must name it.
+//! One node is up, but can do only a part of its work. The other nodes must serve as well as if it
+//! were down, and the cluster's status must name the broken node.
 
 use super::load::{Load, Outcome, SECOND};
 use crate::cluster::counts::metric;
@@ -20,8 +20,8 @@ fn choose(load: &Load) -> (Rc<Machine>, Vec<Rc<Machine>>) {
     (broken, healthy)
 }
 
-/// Writes and reads in all ways through each of `nodes`, for some seconds. Nothing may fail.
-/// Returns the time within which three quarters of the queries were served.
+/// Sends writes and every kind of read through each of `nodes` for `seconds`. No request may fail.
+/// Returns the 75th percentile of the query latency.
 pub(super) async fn use_all(load: &Load, nodes: &[Rc<Machine>], seconds: u32) -> Duration {
     let sim = &load.sim;
     let end = time::now().plus(seconds * SECOND);
@@ -48,8 +48,9 @@ pub(super) async fn use_all(load: &Load, nodes: &[Rc<Machine>], seconds: u32) ->
     times[times.len() * 3 / 4]
 }
 
-/// From the start of a fault nothing fails. After `seconds` the status has the `problem`, and
-/// queries take at most twice as long as when the node is dead.
+/// Checks that no request to the `healthy` nodes fails from the start of a fault on. After
+/// `seconds`, the cluster's status must report `problem`. Queries may take at most twice as long as
+/// they do once this function has killed the broken node.
 async fn expect_unharmed(load: &Load, healthy: &[Rc<Machine>], seconds: u32, problem: &str) {
     let sim = &load.sim;
     use_all(load, healthy, seconds).await;
@@ -89,7 +90,8 @@ pub(super) async fn cannot_call_out(load: &Load) {
     let outcome = load.divided_query(&healthy[0]).await;
     assert!(outcome.is_served_within(SECOND / 10), "the first query: {outcome:?}");
 
-    // The other owners of StatsD metrics wait no longer than for one that is silent.
+    // The other owners of StatsD metrics must not wait longer for this node than they would for a
+    // node that does not respond at all.
     use_all(load, &healthy, 2).await;
     within(10 * SECOND, "StatsD totals lag", async || statsd::check_exact(sim).await).await;
     expect_unharmed(load, &healthy, 6, &format!("node {broken:?} does not reach")).await;
@@ -128,13 +130,15 @@ pub(super) async fn slow_network(load: &Load) {
     network::end_latency(sim);
 }
 
-/// Like [`choose`], once the node reads the bucket for divided queries. With few shards, some node
-/// takes no part in them.
+/// Like [`choose`], but waits for a node that reads from the bucket during a
+/// [`Load::divided_query`], and chooses that node. With few shards, some nodes take no part in such
+/// a query.
 async fn choose_cold_reader(load: &Load) -> (Rc<Machine>, Vec<Rc<Machine>>) {
     let mut healthy = load.sim.shuffled();
     let find = async || {
         for (at, node) in healthy.iter().enumerate() {
-            // The first read may be one that checks a new object.
+            // Checks twice, because the first read from the bucket may only be the node's
+            // verification of a new object.
             if needs_bucket(load, node).await && needs_bucket(load, node).await {
                 return Ok(at);
             }
@@ -161,7 +165,8 @@ pub(super) async fn cannot_reach_bucket(load: &Load) {
     expect_unharmed(load, &healthy, 18, &format!("reads avoid node {broken:?}")).await;
 }
 
-/// Results have a warning until the node's heartbeats have reported the loss.
+/// The bucket hides its objects from one node. Query results have a warning until that node's
+/// heartbeats have reported the loss, so the checks begin after five seconds.
 pub(super) async fn lacks_objects(load: &Load) {
     let (broken, healthy) = choose_cold_reader(load).await;
 
@@ -172,7 +177,8 @@ pub(super) async fn lacks_objects(load: &Load) {
     load.sim.bucket.hides_objects_from.set(None);
 }
 
-/// Succeeds if the problems in a status of `node` contain `text`, or with `!is_wanted` lack it.
+/// Succeeds if the problems in `/api/v1/status/{status}` of `node` contain `text`. If `is_wanted`
+/// is false, succeeds if they do not.
 pub(super) async fn check_problem(
     node: &Machine,
     status: &str,
@@ -184,7 +190,8 @@ pub(super) async fn check_problem(
     if problems.contains(text) == is_wanted { Ok(()) } else { Err(problems) }
 }
 
-/// The node still reaches a second one. The first one's model fails the run if an alert expires.
+/// The leader of a rule group cannot reach the first of two Alertmanagers. The model of the first
+/// Alertmanager fails the run if an alert expires there.
 pub(super) async fn cannot_reach_alertmanager(load: &Load) {
     let sim = &load.sim;
     let (_, broken, healthy) = any_leader(sim).await;
@@ -220,7 +227,8 @@ pub(super) async fn cannot_reach_target(load: &Load) {
     let problem = format!("node {broken:?} cannot forward to the target other");
     assert_eq!(check_problem(&healthy[0], "sites", &problem, true).await, Ok(()));
 
-    // Its lack of a majority is no failure of the target.
+    // Now the node cannot reach a majority of the replicas either. That must not be reported as a
+    // failure of the forwarding target.
     healthy.iter().for_each(|node| sim.world.refuse(broken.id, node.id));
     use_all(load, &healthy, 10).await;
     within(20 * SECOND, "forwarding has stopped", is_forwarded).await;

@@ -1,5 +1,6 @@
-//! The hosts of all nodes fail: their name server, or the mount with the files that settings name.
-//! The nodes must serve and scrape as before, report the fault, and notice its end.
+//! Faults that hit the hosts of all nodes: the name server fails, or the mount with the token file
+//! and the target files hangs. The nodes must serve and scrape as before, report the fault, and
+//! notice its end.
 
 use super::half_broken::{check_problem, use_all};
 use super::load::{Load, SECOND};
@@ -14,7 +15,8 @@ use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-/// More than a core's pool has threads. Each job has a file of targets, with one host name.
+/// The number of scrape jobs. Each job has a file with one target, given by host name. There are
+/// more jobs than a core has threads for blocking calls, so hanging reads could occupy them all.
 const JOBS: usize = 9;
 const TARGET_PORT: u16 = 9100;
 const MOUNT: &str = "/mnt";
@@ -64,7 +66,8 @@ async fn put(sim: &Simulation, node: &Machine, path: String, text: String) {
     written.await.expect("the machine runs").expect("the disk works");
 }
 
-/// A node's name has its address, and any other that of the targets.
+/// Makes the name server resolve each node's name to that node, and every other name in `corp.test`
+/// to the machine of the scrape targets.
 fn serve_names(sim: &Simulation, server: &NameServer) {
     let nodes = Vec::from_iter(sim.machines.iter().map(|node| node.id));
     server.set_zone(move |name, _| {
@@ -76,7 +79,8 @@ fn serve_names(sim: &Simulation, server: &NameServer) {
     });
 }
 
-/// Each scrape needs a new connection, and so an address.
+/// Serves the scrape targets. It closes the connection after each response, so that every scrape
+/// has to resolve the target's name.
 async fn serve_targets() {
     let address = SocketAddr::new(HostId::FIRST.ip(), TARGET_PORT);
     let listener = TcpListener::bind(address, Options::default()).expect("the port is free");
@@ -101,7 +105,8 @@ async fn check_targets(node: &Machine, count: usize, seconds: u32) -> Result<(),
     if healthy.parse() == Ok(count) { Ok(()) } else { Err(format!("{healthy} targets are up")) }
 }
 
-/// Uses `nodes` for `seconds` after `inject`. Queries must be about as fast as before.
+/// Calls `inject`, and then writes and reads through `nodes` for `seconds`. Queries may take at
+/// most twice as long as before, and scrapes, rules and snapshots must still work.
 async fn expect_unharmed(load: &Load, nodes: &[Rc<Machine>], seconds: u32, inject: impl FnOnce()) {
     let before = use_all(load, nodes, 4).await;
     inject();
@@ -111,7 +116,8 @@ async fn expect_unharmed(load: &Load, nodes: &[Rc<Machine>], seconds: u32, injec
     assert_eq!(check_targets(&nodes[0], JOBS, seconds).await, Ok(()));
     load.check_rules(&nodes[0]).await;
 
-    // A snapshot lists and creates directories, for which it needs the pools of all cores.
+    // A snapshot lists and creates directories, so it fails if any core has no thread left for
+    // blocking calls.
     let snapshot = nodes[0].send("POST", "/api/v1/admin/tsdb/snapshot", &[], b"");
     let snapshot = time::timeout(5 * SECOND, snapshot).await;
     assert!(matches!(snapshot, Ok(Ok(_))), "no snapshot is taken: {:?}", snapshot.map(Result::err));
@@ -126,8 +132,8 @@ pub(super) async fn failing_name_server(load: &Load) {
     let all_are_up = async || check_targets(&healthy[0], JOBS, 12).await;
     until("targets are down", &all_are_up).await;
 
-    // The others take over targets that they have never scraped, and try to connect to this node
-    // again and again.
+    // While the name server is silent, a node crashes. The other nodes take over targets that they
+    // have never scraped, and keep trying to reconnect to the crashed node.
     server.set_zone(|_, _| NameServerReply::Silence);
     sim.end(&restarted, Some(Crash::Process)).await;
     time::sleep(12 * SECOND).await;
@@ -171,7 +177,8 @@ pub(super) async fn hanging_mount(load: &Load) {
     remove_targets(sim).await;
 }
 
-/// The checks at the end of a run count all stored samples, and know only those of the clients.
+/// Removes the targets and deletes their series. The checks at the end of a run count all stored
+/// samples, and expect only those that the clients wrote.
 async fn remove_targets(sim: &Simulation) {
     for node in &sim.machines {
         for job in 0..JOBS {

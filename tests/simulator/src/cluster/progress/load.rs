@@ -1,4 +1,4 @@
-//! The clients of the scripts: queries with a known result, at any rate.
+//! The clients of the progress scripts. They send queries with a known result, at a chosen rate.
 
 use crate::client::{NoResponse, Response};
 use crate::cluster::machine::Machine;
@@ -61,7 +61,8 @@ impl Load {
         assert!(turns.is_ok(), "rules do not go on: {turns:?}");
     }
 
-    /// Counts all series with each of so many selectors. A result with a warning is a failure.
+    /// Sends a query that adds up `selectors` counts of all series, so that its cost grows with
+    /// `selectors`. A result with a warning is a failure.
     pub(super) fn query(
         &self,
         node: &Machine,
@@ -70,8 +71,8 @@ impl Load {
         self.query_longer_by(node, selectors, 0)
     }
 
-    /// A query that all nodes take part in. A node keeps only those queries to itself whose
-    /// selectors it knows to be small, so each of these has a window of another length.
+    /// Sends a query that is divided among all nodes. A node evaluates a query alone only if it
+    /// remembers that the selectors match few series, so each call uses a range of a new length.
     pub(super) fn divided_query(&self, node: &Machine) -> impl Future<Output = Outcome> + use<> {
         self.divided_count.update(|count| count + 1);
         self.query_longer_by(node, 1, self.divided_count.get())
@@ -85,7 +86,8 @@ impl Load {
     ) -> impl Future<Output = Outcome> + use<> {
         let sim = Rc::clone(&self.sim);
         let mut client = node.client();
-        // Only old samples are in the bucket. With windows, so long a range would read those.
+        // With a bucket, the range must reach back to the uploaded samples. Otherwise it is short,
+        // since in a run that downsamples a long range would read the downsampled values.
         let minutes = if sim.plan.has_bucket { 540 } else { 10 };
         let counts = (0..selectors)
             .map(|at| format!("count(count_over_time(simulated[{}m{extra_ms}ms]))", minutes + at));
@@ -117,7 +119,7 @@ impl Load {
         }
     }
 
-    /// Sends every node `each` queries at once.
+    /// Sends `each` queries to every node, all at the same time.
     pub(super) fn burst(&self, each: usize, selectors: u64) -> Vec<JoinHandle<Outcome>> {
         let nodes = self.sim.machines.iter().flat_map(|node| vec![node; each]);
         nodes.map(|node| spawn_join(self.query(node, selectors))).collect()
@@ -134,7 +136,7 @@ impl Load {
         sent
     }
 
-    /// The queries that the cluster can serve in a second.
+    /// Measures how many queries the cluster can serve per second.
     pub(super) async fn capacity(&self) -> f64 {
         let begun = time::now();
         let served = expect_served(self.burst(10, 1), 5 * SECOND, "below capacity").await;

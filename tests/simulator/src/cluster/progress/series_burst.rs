@@ -1,7 +1,8 @@
-//! A sender writes several times the series that fit into `memory.limit`, on one node or on all.
+//! A sender writes several times as many series as fit into `memory.limit`. Either one node or all
+//! nodes are short of memory.
 //!
-//! A host's resident memory is modeled from the series that its node reports, so that it follows
-//! from the seed. `tests/sim/bursts.rs` counts the allocations of a node instead.
+//! A host's resident memory is computed from the number of series that its node reports, so that a
+//! seed always gives the same run. `tests/sim/bursts.rs` counts real allocations instead.
 
 use super::load::{Load, SECOND};
 use crate::cluster::counts::metric;
@@ -18,21 +19,24 @@ use std::convert::Infallible;
 use std::rc::Rc;
 
 const LIMIT: u64 = 64 << 20;
-/// What a node takes without series. Few of them then fill it, which keeps a run short.
+/// The modeled memory of a node without series. It is close to [`LIMIT`], so that a few series fill
+/// the node and the run is short.
 const BASE_BYTES: u64 = 48 << 20;
 const LABEL_BYTES: usize = 4 << 10;
-/// The labels are in the table and in the index.
+/// The modeled memory of a series. Its labels are stored twice: in the series table and in the
+/// index.
 const SERIES_BYTES: u64 = 2 * LABEL_BYTES as u64 + 300;
 const SERIES_AT_ONCE: u64 = 50;
 const REQUESTS: u64 = 70;
 
-/// Also restores the threshold of a real node, which does not evict so few series by itself.
+/// Sets the memory limit. It also sets the eviction threshold to that of a real node, so that only
+/// memory pressure evicts the few series of this script.
 pub(in crate::cluster) const fn limit_memory(settings: &mut Settings) {
     settings.memory_limit = LIMIT;
     settings.flush.unused_series_min = 10_000;
 }
 
-/// The resident bytes of the hosts that have little memory.
+/// The modeled resident bytes of each host that is short of memory.
 #[derive(Default)]
 struct Hosts(RefCell<BTreeMap<HostId, u64>>);
 
@@ -54,7 +58,8 @@ impl Meter for Hosts {
 }
 
 impl Hosts {
-    /// Follows the series of `nodes`, and fails the run if one exceeds its limit by a twentieth.
+    /// Keeps the modeled memory of `nodes` up to date, and fails the run if a node exceeds
+    /// [`LIMIT`] by more than 5%.
     async fn follow(&self, nodes: &[Rc<Machine>]) -> Infallible {
         loop {
             for node in nodes {
@@ -83,7 +88,7 @@ pub(super) async fn play(load: &Load) {
     }
     assert!(reclaims > 0, "the burst has reached no limit");
 
-    // The checks that follow know only the usual series.
+    // Ends the burst and deletes its series, which the checks at the end of the run do not expect.
     hosts.0.borrow_mut().clear();
     let delete = "/api/v1/admin/tsdb/delete_series?match[]=burst";
     until("the burst is not deleted", async || sim.any_node().send("POST", delete, &[], b"").await)
@@ -92,7 +97,8 @@ pub(super) async fn play(load: &Load) {
 
 async fn burst_and_recover(load: &Load) {
     let sim = &load.sim;
-    // Nodes that are not replicas of every series need more of them to be full.
+    // With more than three nodes, each node stores only a part of the series, so it takes more
+    // series to fill a node.
     let requests = REQUESTS * sim.machines.len() as u64 / 3;
     for request in 0..requests {
         let body = new_series(request);
@@ -112,7 +118,7 @@ async fn burst_and_recover(load: &Load) {
     })
     .await;
 
-    // The labels of the whole burst exceed the free memory.
+    // Counts a tenth of the series at a time, since the labels of all would exceed the free memory.
     for digit in 0..10 {
         let selector = format!("burst%7Bid=~%22.*{digit}%22%7D");
         let count = format!("/api/v1/query?query=count(count_over_time({selector}[1h]))");

@@ -1,5 +1,6 @@
-//! Nobody reads the standard error of any node, as when a log collector hangs. Then one node keeps
-//! crashing, which all of them log. They must go on serving, and report the lines that they drop.
+//! Nobody reads the standard error of any node, as when a log collector hangs. Then one node
+//! crashes repeatedly, which makes all nodes write log lines. The nodes must go on serving, and
+//! report the lines that they drop.
 
 use super::load::{Load, SECOND};
 use crate::cluster::counts::metric;
@@ -11,7 +12,7 @@ use m3_io::time;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Longer than the script, which ends the stall itself.
+/// How long standard error is stalled. This outlasts the script, which ends the stall itself.
 const STALL: Duration = Duration::from_secs(3600);
 const DROPPED: &str = "m3ring_log_lines_dropped_total";
 
@@ -49,7 +50,7 @@ pub(super) async fn stuck_log(load: &Load) {
     assert!(metric(&crashing, DROPPED).await > 0, "two starts do not fill the queue");
 }
 
-/// For some seconds, each of `nodes` is healthy and serves writes and queries.
+/// Checks for three seconds that each of `nodes` is healthy and serves writes and queries.
 async fn expect_service(load: &Load, nodes: &[Rc<Machine>]) {
     let end = time::now().plus(3 * SECOND);
     for node in nodes.iter().cycle().take_while(|_| time::now() < end) {
@@ -61,7 +62,7 @@ async fn expect_service(load: &Load, nodes: &[Rc<Machine>]) {
     }
 }
 
-/// The sum of the notices of dropped lines in `stderr`.
+/// The number of dropped log lines, summed over the notices in `stderr` that report them.
 fn reported(stderr: &str) -> u64 {
     let notices = stderr.lines().filter(|line| line.contains("log lines were dropped"));
     let count = |line: &str| line.rsplit_once("lines=")?.1.parse::<u64>().ok();

@@ -1,6 +1,8 @@
-//! What reads may find under retention rules: the ledger's samples, less those that are hidden.
+//! The expected results of reads under retention rules: the samples in the ledger, except those
+//! that a rule hides.
 //!
-//! No sample is within two hours of a cutoff, so the time that a run takes decides nothing.
+//! No sample is within two hours of a retention cutoff, so no sample expires just because time
+//! passes during a run.
 
 use crate::Event;
 use crate::cluster::ledger::{AckCount, Ledger};
@@ -13,8 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(in crate::cluster) const HOUR_MS: i64 = 3_600_000;
 pub(super) const SERIES: u32 = 12;
-/// The ages of samples in hours. Each sample is alone in its window of an hour. The blocks of 13
-/// and 15 are merged into a period, and so are those of 30 and 32.
+/// The ages of the samples in hours. Each sample is alone in its hourly downsampling window. The
+/// blocks of the ages 13 and 15 are merged into one period, and so are those of 30 and 32.
 pub(super) const AGES: [i64; 9] = [1, 5, 13, 15, 16, 30, 32, 40, 70];
 const NAMESPACE_HOURS: i64 = 48;
 const KEEP_HOURS: [i64; 3] = [10, 22, 90];
@@ -49,8 +51,9 @@ pub(super) fn choose_rules(sim: &Simulation) -> Vec<Rule> {
     selectors.into_iter().map(rule).collect()
 }
 
-/// The rules without the shortest retention, whose cutoff is in a period with hidden samples.
-/// In a bucket a series is freed only when all of its period has expired.
+/// Returns `rules` with the shortest retention raised to the next longer one. In a bucket, a series
+/// is freed only when its whole period has expired. The cutoff of the shortest retention lies
+/// within a period, whose hidden samples would therefore never be freed.
 pub(super) fn freeing_periods(rules: &[Rule]) -> Vec<Rule> {
     rules.iter().map(|rule| Rule { hours: rule.hours.max(KEEP_HOURS[1]), ..*rule }).collect()
 }
@@ -66,12 +69,13 @@ pub(super) fn document(rules: &[Rule]) -> Value {
 #[derive(Clone, Default)]
 pub(super) struct Model {
     pub rules: Vec<Rule>,
-    /// Since when each sample may have been hidden without a break.
+    /// For each sample, the time since which it may have been hidden continuously.
     hidden_since_ms: BTreeMap<SampleKey, i64>,
     was_hidden: BTreeSet<SampleKey>,
-    /// The samples that were hidden for a grace period.
+    /// The samples that may have been hidden for a whole grace period, so that nodes may free them.
     may_be_freed: BTreeSet<SampleKey>,
-    /// Those of them that needed no window for that.
+    /// The samples in `may_be_freed` that no rule downsampled at that time. Not even a downsampled
+    /// value of them has to exist.
     may_be_lost: BTreeSet<SampleKey>,
 }
 
@@ -102,7 +106,7 @@ impl Model {
         rule_of(&self.rules, series).is_some_and(|rule| rule.downsamples)
     }
 
-    /// Records that `rules` may be in force from now on.
+    /// Records that some nodes may follow `rules` from now on.
     pub(super) fn begin_change(&mut self, rules: &[Rule]) {
         for key in all_keys().filter(|key| hides(rules, *key)) {
             self.hidden_since_ms.entry(key).or_insert_with(now_ms);
@@ -116,7 +120,8 @@ impl Model {
         self.rules = rules;
     }
 
-    /// Records that a sample was stored, whatever became of earlier ones at its time.
+    /// Records that a sample was written. It must be readable, even if an earlier sample with the
+    /// same series and timestamp was hidden or freed.
     pub(super) fn note_written(&mut self, key: SampleKey) {
         self.may_be_freed.remove(&key);
         self.may_be_lost.remove(&key);
@@ -133,7 +138,8 @@ impl Model {
         }
     }
 
-    /// Validates a read of the `raw` samples, and one of `all` resolutions.
+    /// Validates the results of two reads: `raw` has read only the raw samples, and `all` has also
+    /// read the downsampled values.
     pub(super) fn validate(&mut self, sim: &Simulation, ledger: &Ledger, raw: &Found, all: &Found) {
         self.advance();
         assert!(raw.keys().all(|key| all_keys().any(|known| known == *key)), "{raw:?}");
@@ -146,7 +152,8 @@ impl Model {
 
             if !hides(&self.rules, key) {
                 if is_stored && self.may_be_freed.contains(&key) {
-                    // A backup may have a value whose correction the other replicas have freed.
+                    // A restored backup may bring back an overwritten value, after the other
+                    // replicas have freed the newer value.
                     allowed = ledger.allowed(key, AckCount::BEGINNING);
                 }
                 assert!(found.iter().all(|one| allowed.contains(one)), "wrong sample: {context}");
@@ -166,7 +173,8 @@ impl Model {
                 let window = all.get(&(series, ms + HOUR_MS / 2)).copied();
                 let value = found[1].or(window);
                 assert!(value.is_some(), "neither the sample nor its window: {context}");
-                // A window lacks the corrections that were made while no rule asked for it.
+                // A downsampled value may be outdated, if its sample was overwritten while no rule
+                // downsampled the series.
                 assert!(ledger.allowed(key, AckCount::BEGINNING).contains(&value), "{context}");
                 sim.count(
                     found[1].map_or(Event::WindowValidated, |_| Event::RawSampleAwaitsWindow),
@@ -176,7 +184,8 @@ impl Model {
         }
     }
 
-    /// Whether a search of raw samples at one time may return `listed`.
+    /// Fails the run unless `listed` is a valid result of a search for the series that have a raw
+    /// sample at `ms`. `raw` is the result of a read of the raw samples.
     pub(super) fn validate_search(&self, ms: i64, listed: &BTreeSet<u32>, raw: &Found) {
         for series in 0..SERIES {
             let key = (series, ms);

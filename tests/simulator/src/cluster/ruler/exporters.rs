@@ -1,4 +1,5 @@
-//! The targets of the [`Sender`], for runs in which the nodes scrape them instead.
+//! Serves the targets of the [`Sender`] over HTTP, for runs in which the nodes scrape the targets
+//! themselves.
 
 use super::sender::{Sender, TARGETS};
 use crate::client::read_message;
@@ -14,7 +15,7 @@ fn address() -> SocketAddr {
     SocketAddr::new(HostId::FIRST.ip(), 9100)
 }
 
-/// A job with both replicas of each target.
+/// A scrape job with both replicas, `a` and `b`, of each target.
 pub(super) fn job() -> Value {
     let group = |number: usize| {
         let labels = json!({

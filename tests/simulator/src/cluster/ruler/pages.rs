@@ -1,11 +1,12 @@
-//! Counts what a pager gets while rules are edited and nodes fail.
+//! Counts the notifications that a pager gets while rules are edited and nodes fail.
 //!
-//! A run has a few steps. In each, one fault happens, and meanwhile the condition of one target may
-//! change. The next step begins when all rules have seen that. The inputs come from a sender that
-//! retries, or the nodes scrape them, so that every outage leaves a gap.
+//! A run has a few steps. In each step one fault happens, and meanwhile the alert condition of one
+//! target may change. The next step begins when all rules have seen the change. The rules' inputs
+//! either come from a sender that retries, or are scraped by the nodes, in which case every outage
+//! leaves a gap.
 //!
-//! Always holds: an alert has one page or resolution for each change of its condition, as it would
-//! on one undisturbed node.
+//! Always holds: an alert has exactly one page or resolution for each change of its condition, as
+//! it would on a single node without faults.
 
 use super::model::{FAILING, Output};
 use super::sender::{Sender, TARGETS};
@@ -24,18 +25,20 @@ const STEPS: usize = 2;
 const GROUPS: u64 = 5;
 const LOOKBACK_MS: u64 = 15_000;
 const RESEND_DELAY_MS: u64 = 10_000;
-/// Alerts expire in a longer one, whatever the nodes do afterwards.
+/// The longest outage of all nodes. In a longer outage alerts would expire in Alertmanager, which
+/// the nodes could not prevent.
 const DOWNTIME_MS_MAX: u64 = 22_000;
-/// The alerts that fire while the level of either replica is up.
+/// The alerts that fire for a target while the metric `level` is 1 on either of its replicas.
 const ALERTS: [&str; 5] = ["Relabeled", "Duplicate", "Rate", "Chained", "History"];
 
-/// Scrapes need more, since nodes take three seconds to notice that the owner of a target is dead.
+/// How far in the past rules are evaluated. Scraped inputs need a larger offset, since the nodes
+/// take three seconds to notice that the node that scrapes a target is dead.
 const fn query_offset_ms(are_inputs_scraped: bool) -> i64 {
     if are_inputs_scraped { 4_000 } else { 2_000 }
 }
 
 fn rules(are_inputs_scraped: bool) -> Vec<Value> {
-    // A single scrape that is missing leaves the shorter range without a rate.
+    // With a scrape every 2 s, a single missing scrape can leave the range of 4.5 s without a rate.
     let range = if are_inputs_scraped { "4500ms" } else { "14s" };
     let rate = format!("max by (shift) (level and rate(level[{range}])) > 0");
     let of_replica = |name| format!("max by (shift) (level{{replica='{name}'}}) > 0");
@@ -55,7 +58,7 @@ fn rules(are_inputs_scraped: bool) -> Vec<Value> {
     ]
 }
 
-/// Adds the settings of these runs to a node's file.
+/// Adds the settings of these runs to a node's configuration file.
 pub(in crate::cluster) fn configure(file: &mut Value, are_inputs_scraped: bool) {
     let offset_ms = query_offset_ms(are_inputs_scraped);
     file["coordinator"]["lookbackDuration"] = json!(format!("{LOOKBACK_MS}ms"));
@@ -77,7 +80,7 @@ enum Fault {
     Suspend,
     Kill,
     Partition,
-    /// The node reaches no Alertmanager either.
+    /// Like `Partition`, but the node cannot reach Alertmanager either.
     Isolation,
     NoQuorum,
 }
@@ -86,7 +89,7 @@ struct Run<'a> {
     sim: &'a Simulation,
     are_inputs_scraped: bool,
     sender: Rc<Sender>,
-    /// The group of each rule.
+    /// For each of the [`rules`], the number of the group that contains it.
     places: RefCell<Vec<u64>>,
     /// How often the condition of each target has changed.
     changes: [Cell<usize>; TARGETS],
@@ -220,7 +223,8 @@ impl Run<'_> {
         sim.start_all();
     }
 
-    /// Takes two requests in either order, as it does for users.
+    /// Moves a random rule to a random group. As for a user, that takes two requests, one for each
+    /// group, which are sent in either order.
     async fn move_rule(&self) {
         let sim = self.sim;
         let rule = sim.below(self.places.borrow().len() as u64) as usize;
@@ -248,7 +252,8 @@ impl Run<'_> {
         .await;
     }
 
-    /// Waits until all rules have seen the present levels, and the pager has been told.
+    /// Waits until all rules have been evaluated with the current values of `level`, and the pager
+    /// has all notifications.
     async fn settle(&self) {
         let after_ms = now_ms() + query_offset_ms(self.are_inputs_scraped) + 2_000;
         let is_current = |rule: &&Value| {
@@ -275,7 +280,8 @@ impl Run<'_> {
         }
     }
 
-    /// Fails the run if the pager has got too much, and returns an error while it lacks something.
+    /// Fails the run if the pager has received too many notifications. Returns an error while some
+    /// are still missing.
     fn compare(&self) -> Result<(), String> {
         let alertmanager = &self.sim.ruler.alertmanager;
         alertmanager.check_ended(self.sim, "expires");
@@ -283,7 +289,8 @@ impl Run<'_> {
 
         let mut complete = 0;
         for (Output { name, shift_s, .. }, got) in received.iter() {
-            // That is how a node without a quorum fails visibly.
+            // This alert is expected in a cluster, where a node without a quorum reports with it
+            // that its rules fail.
             if name == FAILING && !self.sim.plan.is_standalone() {
                 continue;
             }

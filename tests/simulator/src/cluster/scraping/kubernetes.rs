@@ -1,8 +1,8 @@
 //! Pods that are replaced while their API server is slow, silent, restarted, restored from a
 //! backup, or reachable from only some nodes.
 //!
-//! Always holds: no pod is ever reported as down, one that stays is scraped throughout, and after
-//! each fault `up` has exactly the pods that exist.
+//! Always holds: no pod is ever reported as down, the pod that is never replaced is scraped
+//! throughout, and after each fault `up` has a series for exactly the pods that exist.
 
 use super::{INTERVAL_MS, query, wait_intervals};
 use crate::client::read_message;
@@ -20,23 +20,24 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const STEPS: usize = 4;
-/// The pods at the start. Pod 0 stays, and each step replaces the oldest of the others.
+/// The number of pods at the start. Pod 0 stays, and each step replaces the oldest other pod.
 const PODS: u64 = 6;
-/// The objects on a page of a list, whatever the client asks for.
+/// The number of objects on each page of a list response, whatever limit the client asks for.
 const PAGE_OBJECTS: usize = 4;
 const POLL_EVERY: Duration = Duration::from_millis(500);
 
 /// The API server and the pods. One port on the machine of the clients serves both.
 #[derive(Default)]
 pub(super) struct Cluster {
-    /// The pods that the API has, and those that respond.
+    /// The pods that the API server lists. `running` has the pods that respond to scrapes.
     listed: RefCell<BTreeSet<u64>>,
     running: RefCell<BTreeSet<u64>>,
     version: Cell<u64>,
     /// The events after `oldest_version`, each with its version.
     events: RefCell<Vec<(u64, Value)>>,
     oldest_version: Cell<u64>,
-    /// The nodes whose connections are closed, and those whose connections carry nothing.
+    /// The nodes whose connections the API server closes. The nodes in `silenced` keep their
+    /// connections, but get no data.
     rejected: RefCell<BTreeSet<IpAddr>>,
     silenced: RefCell<BTreeSet<IpAddr>>,
     delay: Cell<Duration>,
@@ -128,7 +129,8 @@ impl Cluster {
         }
     }
 
-    /// Waits as the present fault demands. Returns whether the connection may go on.
+    /// Delays a response to `client` as the current fault requires. Returns false if the connection
+    /// must be closed.
     async fn is_passable(&self, client: IpAddr) -> bool {
         time::sleep(self.delay.get()).await;
         let is_silenced = || self.silenced.borrow().contains(&client);
@@ -139,7 +141,9 @@ impl Cluster {
         is_passable
     }
 
-    /// The token of a page has the version of the first page, and the pod at which it begins.
+    /// One page of the list of pods. The `continue` token is 0 for the first page, and otherwise
+    /// `version * 1000 + pod`: the resource version of the first page, and the first pod of this
+    /// page.
     fn page(&self, token: u64) -> Value {
         let version = if token == 0 { self.version.get() } else { token / 1000 };
         let listed = self.listed.borrow();
@@ -153,7 +157,8 @@ impl Cluster {
         json!({ "metadata": metadata, "items": items })
     }
 
-    /// Like the real server, this is silent about a version that it has not reached yet.
+    /// Streams the events after `version` for `span`. Like the real API server, it sends no error
+    /// if `version` is in the future, as it may be after a restore.
     async fn watch(&self, stream: &TcpStream, client: IpAddr, mut version: u64, span: Duration) {
         let until = time::now().plus(span);
         let mut text = "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n".to_owned();
@@ -224,10 +229,12 @@ impl Cluster {
         sim.pause(8000, 12_000).await;
 
         if fault < 3 {
-            // Some node has had the time to see the deletion.
+            // The pod can stop responding, since at least one node has had time to see its
+            // deletion.
             self.running.borrow_mut().remove(&old);
         } else {
-            // The server starts without events. After a restore, its version is an earlier one.
+            // The API server restarts and forgets its events. Fault 4 is a restore from a backup,
+            // which also lowers the resource version.
             self.version.update(|version| if fault == 4 { version - 100 } else { version });
             self.oldest_version.set(self.version.get());
             self.events.borrow_mut().clear();

@@ -1,10 +1,12 @@
-//! Logs that are written here. Those of a real Prometheus are read in `tests/it/migration`.
+//! Reads Prometheus write-ahead logs that these tests write. `tests/it/migration` reads the logs of
+//! a real Prometheus.
 
 use super::*;
 
 const PAGE_BYTES: usize = 32 << 10;
 
-/// Appends a record in fragments. `flags` has the bit of its compression.
+/// Appends a record to a WAL segment, split into fragments at page boundaries. `flags` has the bit
+/// that names the record's compression.
 fn append(segment: &mut Vec<u8>, record: &[u8], flags: u8) {
     let mut rest = record;
     loop {
@@ -140,7 +142,8 @@ fn a_block_with_only_some_series_does_not_replace_the_log() {
 fn samples_with_start_timestamps_are_read_without_them() {
     let dir = TempDir::in_memory("tsdb");
     let value = 1.0_f64.to_be_bytes();
-    // The id, the time and the start of the first, then each kind of marker.
+    // The first sample has its series id, timestamp and start timestamp. Each of the other three
+    // has another kind of start marker.
     let fields: [&[u8]; 4] = [&[11, 2, 20, 2], &[0, 2, 0], &[0, 4, 1], &[0, 6, 2, 8]];
     put(
         &dir,
