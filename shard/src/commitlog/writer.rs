@@ -424,8 +424,6 @@ struct Writer {
     expected: u64,
     /// How long the frame waits for them.
     window: Duration,
-    /// Until when a small frame is delayed, regardless of its number of requests.
-    paced_until: Monotonic,
 }
 
 impl Writer {
@@ -442,7 +440,6 @@ impl Writer {
             zeros: Zeros::default(),
             expected: 0,
             window: Duration::ZERO,
-            paced_until: synced,
         }
     }
 
@@ -540,7 +537,7 @@ impl Writer {
         }
 
         let took = m3_io::time::now().since(begun);
-        self.note_frame(begun, took);
+        self.note_frame(took);
 
         let mut state = self.log.0.state.borrow_mut();
         self.expected += state.waiting;

@@ -60,22 +60,6 @@ fn concurrent_writers_share_frames_and_syncs() {
     });
 }
 
-/// A busy machine only makes it slower, so this cannot fail by chance.
-#[test]
-fn one_of_64_cores_syncs_small_frames_no_more_often_than_its_share() {
-    on_each(|| async {
-        let dir = TempDir::new("log");
-        let mut node = Cores::start(dir.path(), &Plan { cores: 64, ..Plan::default() }).await;
-        node.write(&samples(&["a"], 0, 1)).await;
-        let begun = time::now();
-        for request in 1..=51 {
-            node.write(&samples(&["a"], request * 1000, 1)).await;
-        }
-        let took = time::now().since(begun);
-        assert!(took >= 50 * Duration::from_micros(3200), "{took:?}");
-    });
-}
-
 #[test]
 fn an_acknowledged_frame_is_in_the_file_when_the_waiter_hears_of_it() {
     on_each(|| async {
