@@ -79,7 +79,7 @@ pub struct CachedResult {
     /// The storage's change counters when the result was read.
     pub changes: Changes,
     /// The latest time that was old enough to be cached, just before `changes` were read.
-    pub settled_ms: i64,
+    pub cacheable_ms: i64,
     /// The metrics whose changes `changes` counts; empty for all metrics.
     pub metrics: Vec<String>,
     pub origin: Origin,
@@ -117,12 +117,12 @@ impl Origin {
     /// The latest step that cannot change any more, provided that the samples up to the given time
     /// do not.
     #[must_use]
-    pub fn stable_until_ms(&self, settled_ms: i64) -> i64 {
+    pub fn stable_until_ms(&self, cacheable_ms: i64) -> i64 {
         let sources = || self.sources.iter().flatten();
         // Where a namespace serves only the newest part of the range, its raw samples will later be
         // replaced by aggregated ones.
         let raw_from = sources().map(|source| source.from_ms).filter(|ms| *ms > i64::MIN);
-        let until_ms = raw_from.fold(settled_ms, i64::min);
+        let until_ms = raw_from.fold(cacheable_ms, i64::min);
 
         // A step over downsampled data can depend on the downsampling windows just after it.
         let resolution_ms = sources().map(|source| source.resolution_ms).max().unwrap_or(0);
@@ -469,7 +469,7 @@ impl CachedResult {
             return Some(self.end_ms);
         }
         let age = changes.age_since(&self.changes)?;
-        Some(self.end_ms.min(self.settled_ms.saturating_sub(age.to_ms())))
+        Some(self.end_ms.min(self.cacheable_ms.saturating_sub(age.to_ms())))
     }
 
     /// Appends the steps of `later` up to `end_ms`. The steps before `start_ms` are dropped once
