@@ -71,7 +71,7 @@ pub(super) fn list(invocation: &Invocation) -> Outcome {
     let node = connect(invocation)?;
     let created = namespaces(&node)?;
     let json = node.read("/api/v1/status/node", "get the retention")?;
-    let overview = client::status_data(&json, "a status")?;
+    let overview: Value = client::status_data(&json, "a status")?;
     let size = overview["retentionSize"].as_str();
     let rules = overview["retentionRules"].as_array().map_or(&[][..], Vec::as_slice);
 
