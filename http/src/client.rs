@@ -76,7 +76,7 @@ pub struct Proxy {
 /// The connections of one core to one server.
 pub struct Client {
     url: Url,
-    proxy: Option<Proxy>,
+    proxy: Option<Box<Proxy>>,
     rotation: RefCell<Rotation>,
     /// The idle connections, each with the time when it became idle, the latest last.
     idle: RefCell<Vec<(Connection, Monotonic)>>,
@@ -117,7 +117,7 @@ impl Client {
     #[must_use]
     pub fn new(url: Url, proxy: Option<Proxy>) -> Self {
         // A Unix domain socket is on this machine, so no proxy applies.
-        let proxy = proxy.filter(|_| url.socket().is_none());
+        let proxy = proxy.filter(|_| url.socket().is_none()).map(Box::new);
         Self {
             url,
             proxy,
@@ -293,7 +293,7 @@ impl Client {
         let ClientRequest { method, path, headers, body } = request;
         let target = self.url.target(path);
         let forwards = |proxy: &&Proxy| !self.url.is_tls && !proxy.url.is_socks();
-        let mut head = match self.proxy.as_ref().filter(forwards) {
+        let mut head = match self.proxy.as_deref().filter(forwards) {
             None => format!("{method} {target} HTTP/1.1\r\n"),
             Some(proxy) => {
                 let server = self.url.authority();
@@ -372,6 +372,8 @@ impl Drop for ClientResponse<'_> {
     fn drop(&mut self) {
         let mut idle = self.client.idle.borrow_mut();
         if self.reader.is_reusable() && idle.len() < self.client.idle_max {
+            // Most clients are those of scrape targets, which never have a second connection.
+            idle.reserve_exact(1);
             idle.push((self.connection.clone(), time::now()));
         }
     }

@@ -122,6 +122,9 @@ impl Queue {
                 }
             }
         }
+
+        // A queue is empty most of the time, and there is one for every target.
+        self.entries.borrow_mut().shrink_to_fit();
         self.is_writing.set(false);
     }
 

@@ -12,6 +12,7 @@ use m3_metric::{Span, Timestamp};
 use m3_state::scrape::{Target, TargetStatus};
 use std::cell::RefCell;
 use std::future::pending;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,7 +71,7 @@ impl Runner {
     /// queued any stale markers for it.
     pub(crate) async fn run(&mut self) {
         loop {
-            let changed = self.handle.changed.notified();
+            let changed = pin!(self.handle.changed.notified());
             let Some(target) = self.env.owned(self.target.id) else {
                 self.due_ms = None;
                 self.is_successor = true;
@@ -89,7 +90,7 @@ impl Runner {
             if self.env.core.node.cluster_time().is_in_doubt() {
                 wait = wait.max(DOUBT_POLL);
             }
-            if matches!(race(changed, time::sleep(wait)).await, Either::Right(()))
+            if matches!(race(changed, pin!(time::sleep(wait))).await, Either::Right(()))
                 // No scrape is made while the cluster's time is uncertain, as after a suspension.
                 // Its samples could get timestamps that have long passed.
                 && !self.env.core.node.cluster_time().is_in_doubt()

@@ -15,6 +15,7 @@ use m3_state::scrape::{Assignment, ScrapeMessage, Target, TargetStatus};
 use m3_telemetry::ScrapingStats;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -94,7 +95,8 @@ impl Scheduler {
         let mut runner = Runner::new(&self.env, handle, target);
         let this = Rc::clone(self);
         spawn(async move {
-            race(this.env.core.stop.closed(), runner.run()).await;
+            // `race` holds its arguments twice, which counts in a task for each of many targets.
+            race(pin!(this.env.core.stop.closed()), pin!(runner.run())).await;
             this.runners.borrow_mut().remove(&id);
         });
     }
