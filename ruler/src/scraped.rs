@@ -10,7 +10,7 @@ use crate::hash_tree::HashTree;
 
 #[derive(Clone, Debug)]
 pub struct Target {
-    pub labels: Labels,
+    pub labels: Arc<Labels>,
     pub interval_ms: i64,
     pub timeout_ms: i64,
     /// The uptime since which the target's job has had its current definition and its first

@@ -68,7 +68,7 @@ impl AllTargets {
         let for_rules = affected.iter().map(|target| {
             let History { since_ms, previous_interval_ms } = histories[&target.pool.job.name];
             scraped::Target {
-                labels: target.labels.clone(),
+                labels: Arc::clone(&target.labels),
                 interval_ms: target.interval.as_millis() as i64,
                 timeout_ms: target.timeout.as_millis() as i64,
                 since_ms,

@@ -51,7 +51,7 @@ impl RunningJob {
     pub(crate) fn undiscovered_target(&self) -> Option<scraped::Target> {
         let job = &self.targets.pool.job;
         Some(scraped::Target {
-            labels: Labels::from_pairs([("job", job.name.as_str())]).ok()?,
+            labels: Labels::from_pairs([("job", job.name.as_str())]).ok()?.into(),
             interval_ms: job.interval.as_millis() as i64,
             timeout_ms: (DISCOVERED_WITHIN + job.timeout).as_millis() as i64,
             since_ms: self.history.since_ms,

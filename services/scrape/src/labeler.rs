@@ -8,6 +8,7 @@ use m3_formats::scrape::Key;
 use m3_metric::Labels;
 use m3_metric::labels::METRIC_NAME;
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// Computing the labels of one series counts as this many items of work for a `Pace`, which decides
 /// when to yield.
@@ -16,7 +17,7 @@ pub(crate) const LABELING_ITEMS: usize = 16;
 /// Computes the final labels of a scraped series from its key, which is the series as the target
 /// has exposed it. The same key always gives the same labels.
 pub(crate) struct Labeler {
-    pub target: Labels,
+    pub target: Arc<Labels>,
     /// `None` for `up` and the `scrape_*` series, to which neither metric relabeling nor limits
     /// apply.
     pub pool: Option<Rc<LocalPool>>,

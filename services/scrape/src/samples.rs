@@ -17,6 +17,7 @@ use m3_metric::{SeriesExemplar, Timestamp};
 use m3_state::scrape::Target;
 use std::hash::BuildHasher;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The samples of one response.
@@ -48,7 +49,7 @@ pub(crate) struct Attempt<'a> {
 
 impl Sampler {
     pub(crate) fn new(env: &Environment, target: &Target) -> Self {
-        let labeler = |pool| Rc::new(Labeler { target: target.labels.clone(), pool });
+        let labeler = |pool| Rc::new(Labeler { target: Arc::clone(&target.labels), pool });
         let text =
             [REPORT, if target.pool.job.has_extra_metrics { EXTRA_REPORT } else { "" }].concat();
         let mut piece = Piece::default();

@@ -136,7 +136,7 @@ pub(crate) fn target_of(
         id: parts.fold(0, XxHash64::oneshot),
         pool: Arc::clone(pool),
         discovery,
-        labels,
+        labels: Arc::new(labels),
         url_text,
         url,
         interval: duration(INTERVAL)?,

@@ -54,7 +54,7 @@ pub struct Target {
     /// The index of the job's discovery that has found it.
     pub discovery: usize,
     /// The labels that its series get.
-    pub labels: Labels,
+    pub labels: Arc<Labels>,
     pub url_text: String,
     /// The URL to scrape, or the error with which every scrape fails without sending a request.
     pub url: Result<Url, String>,

@@ -6,7 +6,7 @@ use crate::scraped::Target;
 
 fn target(instance: &str) -> Target {
     Target {
-        labels: Labels::from_pairs([("job", "j"), ("instance", instance)]).unwrap(),
+        labels: Labels::from_pairs([("job", "j"), ("instance", instance)]).unwrap().into(),
         interval_ms: MINUTE,
         timeout_ms: 10_000,
         since_ms: 0,

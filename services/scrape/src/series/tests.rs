@@ -44,7 +44,7 @@ fn run(pages: &[&str], limits: Limits, tracks_timestamps: bool) -> Vec<String> {
     let key = FingerprintKey::random();
     let up = Labels::from_pairs([("__name__", "up")]).unwrap();
     let comparison = Comparison {
-        labeler: &Rc::new(Labeler { target: Labels::default(), pool: None }),
+        labeler: &Rc::new(Labeler { target: Labels::default().into(), pool: None }),
         limits,
         tracks_timestamps,
         key: &key,
