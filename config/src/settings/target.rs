@@ -133,7 +133,7 @@ impl Target {
             }
             Self::Factor(_, min, max) => format!("a number from {min} to {max}"),
             Self::Text(_) => "a string".to_string(),
-            Self::Names(_) => "names, as in host.name,process.pid".to_string(),
+            Self::Names(_) => "names, separated by commas".to_string(),
             Self::Hosts(_) => "hosts and ports, as in etcd0:2379,etcd1:2379".to_string(),
             Self::Files(_) => "paths, as in a.yml,b.yml".to_string(),
             Self::Urls(_) => "URLs, as in http://a:9093,http://b:9093".to_string(),

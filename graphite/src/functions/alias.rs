@@ -21,8 +21,8 @@ const NEW_NAME: Param = Param::required("newName", Kind::String);
 const SYSTEM: Param = Param::optional("system", Kind::String).options(&["binary", "si"]);
 const POSITIONS: &[Param] = &[SERIES_LIST, Param::optional("pos", Kind::Integer).multiple()];
 
-const MISSING_NODES: &str =
-    "Leaves out a node that the path lacks, with its dot. A space in the name ends the path.";
+const MISSING_NODES: &str = "If the path has no node at a requested position, that node and its dot are left out of \
+     the name. The path is read only up to the first space in the old name.";
 
 pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
@@ -66,7 +66,10 @@ pub(super) static FUNCTIONS: &[Function] = &[
         &[SERIES_LIST, SEARCH, REPLACE, NEW_NAME],
         |call| Box::pin(alias_query(call)),
     )
-    .differs("`search` has RE2's syntax, and `newName` has only the conversions d, i, f, g and s."),
+    .differs(
+        "`search` has RE2's syntax, and `newName` may use only the format conversions `%d`, `%i`, \
+         `%f`, `%g` and `%s`.",
+    ),
     Function::new(
         "aliasSub",
         Group::Alias,
@@ -75,7 +78,10 @@ pub(super) static FUNCTIONS: &[Function] = &[
         &[SERIES_LIST, SEARCH, REPLACE],
         |call| Box::pin(alias_sub(call)),
     )
-    .differs("`search` has RE2's syntax. `\\1` is of the first match, and `$1` is a group too."),
+    .differs(
+        "`search` has RE2's syntax. If it matches several times, `\\1` is always the group of the \
+         first match. `$1` refers to the group of each match.",
+    ),
     Function::new(
         "cactiStyle",
         Group::Special,
@@ -93,8 +99,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
         |call| Box::pin(legend_value(call)),
     )
     .differs(
-        "Takes one aggregation; nest calls for more. The name has three decimals, and `stddev` is \
-         that of a sample.",
+        "Accepts only one aggregation; nest calls for more. The name shows the value with three \
+         decimals, and `stddev` is the sample standard deviation (divided by n - 1).",
     ),
     Function::new(
         "lower",
@@ -116,7 +122,10 @@ pub(super) static FUNCTIONS: &[Function] = &[
         ],
         |call| Box::pin(rename(call, |name| substr(call, name))),
     )
-    .differs("Rejects a `start` after the last node or `stop`. Negative numbers wrap around."),
+    .differs(
+        "Rejects a `start` that is beyond the last node of the path, or after `stop`. Negative \
+         positions count from the end of the path, and wrap around if they pass its beginning.",
+    ),
     Function::new(
         "upper",
         Group::Alias,

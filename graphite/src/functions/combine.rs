@@ -28,9 +28,10 @@ const NODES: Param = Param::optional("nodes", Kind::NodeOrTag).multiple();
 const POSITIONS: Param = Param::optional("position", Kind::Node).multiple();
 const X_FILES_FACTOR: Param = Param::optional("xFilesFactor", Kind::Float);
 
-const AGGREGATIONS: &str = "As in M3, count is the number of series with or without values, median \
-    takes nulls as the lowest values, and diff and multiply treat nulls as diffSeries and \
-    multiplySeries do. Aliases such as avg give the same name as the aggregation itself.";
+const AGGREGATIONS: &str = "The aggregation `count` also counts series whose value is null, \
+    and `median` takes nulls as the lowest values. `diff` and `multiply` treat nulls as \
+    `diffSeries` and `multiplySeries` do. An alias such as `avg` gives the same name as \
+    `average`.";
 
 pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
@@ -69,7 +70,7 @@ pub(super) static FUNCTIONS: &[Function] = &[
         ],
         |call| Box::pin(apply_by_node(call)),
     )
-    .differs("Ignores a name that has no further node after nodeNum."),
+    .differs("Ignores a series whose name has no further node after position `nodeNum`."),
     Function::new(
         "asPercent",
         Group::Combine,
@@ -142,7 +143,10 @@ pub(super) static FUNCTIONS: &[Function] = &[
         ],
         |call| Box::pin(divide_series_lists(call)),
     )
-    .differs("First sorts a list by name, unless a function has sorted it."),
+    .differs(
+        "Sorts each list by name before it pairs the series, unless a function has already sorted \
+         that list.",
+    ),
     Function::new(
         "group",
         Group::Combine,
@@ -171,8 +175,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
         |call| Box::pin(group_by_nodes(call, "nodes")),
     )
     .differs(
-        "Without nodes, the result is named as by aggregate. Aggregations differ as they do \
-         there.",
+        "Without nodes to group by, the result has the name that `aggregate` would give. The \
+         aggregations have the differences that are listed for `aggregate`.",
     ),
     Function::new(
         "groupByTags",
@@ -189,7 +193,10 @@ pub(super) static FUNCTIONS: &[Function] = &[
         |call| Box::pin(map_series(call)),
     )
     .aliases(&["map"])
-    .differs("Returns one list, which every function accepts."),
+    .differs(
+        "Returns a single list of series, which every function accepts, instead of a list of \
+         lists.",
+    ),
     Function::new(
         "maxSeries",
         Group::Combine,
@@ -213,7 +220,10 @@ pub(super) static FUNCTIONS: &[Function] = &[
         LISTS,
         |call| Box::pin(combine(call, "multiply")),
     )
-    .differs("Skips nulls, where graphite-web returns null. Renames a single series too."),
+    .differs(
+        "Skips nulls, where graphite-web returns null. The result gets a new name even if there \
+         is only one input series.",
+    ),
     Function::new(
         "multiplySeriesLists",
         Group::Combine,
@@ -251,8 +261,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
         |call| Box::pin(combine_untagged(call, Method::Power, "pow")),
     )
     .differs(
-        "Skips nulls, where graphite-web returns null. The name lists path expressions, not \
-         names.",
+        "Skips nulls, where graphite-web returns null. The name lists the path expressions of the \
+         inputs instead of their names.",
     ),
     Function::new(
         "rangeOfSeries",
@@ -275,7 +285,9 @@ pub(super) static FUNCTIONS: &[Function] = &[
         |call| Box::pin(reduce_series(call)),
     )
     .aliases(&["reduce"])
-    .differs("Skips a prefix that lacks one of the series; graphite-web fails."),
+    .differs(
+        "Skips a group of series that lacks one of the series to be matched; graphite-web fails.",
+    ),
     Function::new(
         "stddevSeries",
         Group::Combine,
@@ -317,7 +329,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
         |call| Box::pin(weighted_average(call)),
     )
     .differs(
-        "The result is named weightedAverage. The lists may differ in length, and a weight \
-         without a series is ignored. Of weights with equal nodes, only the last counts.",
+        "The result is named `weightedAverage`. The lists of values and weights may differ in \
+         length, and a weight without a matching value series is ignored. If several weights have \
+         the same nodes, only the last is used.",
     ),
 ];

@@ -19,9 +19,9 @@ const DELTA: Param = Param::optional("delta", Kind::Float).default(Literal::Numb
 const SEASONALITY: Param =
     Param::optional("seasonality", Kind::Interval).default(Literal::Text("1d"));
 
-const NO_HISTORY: &str = "Without bootstrapInterval the model learns only from the range, and the \
-    points of a forecast or band start with the range instead of on a step. graphite-web \
-    reads 7 days before it.";
+const NO_HISTORY: &str = "Without `bootstrapInterval`, the model learns only from the \
+    requested range, and the first point is at the start of that range instead of at a \
+    multiple of the step. graphite-web also reads the 7 days before the range.";
 
 pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
@@ -32,9 +32,10 @@ pub(super) static FUNCTIONS: &[Function] = &[
         |call| Box::pin(aberration(call)),
     )
     .differs(
-        "Without bootstrapInterval the model learns only from the range; graphite-web reads 7 \
-         days before it. With it, the values are those of the argument over the extended range, \
-         which graphite-web evaluates a second time over the range alone.",
+        "Without `bootstrapInterval`, the model learns only from the requested range; \
+         graphite-web also reads the 7 days before it. With `bootstrapInterval`, the input is \
+         evaluated once, over the extended range. graphite-web evaluates it a second time over \
+         the requested range, which can give other values for inputs such as `derivative`.",
     ),
     Function::new(
         "holtWintersConfidenceArea",
@@ -76,8 +77,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
         |call| Box::pin(linear_regression(call)),
     )
     .differs(
-        "The source is read like any range: with a point at its start and without one at its \
-         end. In graphite-web it is the other way round. Values are more accurate: graphite-web \
+        "The source range includes the point at its start and excludes the point at its end; \
+         graphite-web does the opposite. The values are more accurate, because graphite-web \
          computes the line from its value in 1970.",
     ),
 ];

@@ -39,7 +39,7 @@ pub(super) static FUNCTIONS: &[Function] = &[
         &[Param::required("tags", Kind::String).multiple()],
         |call| Box::pin(events(call)),
     )
-    .differs("Has no values, because there is no store of events."),
+    .differs("Returns no values, because m3ring stores no events."),
     Function::new(
         "identity",
         Group::Calculate,
@@ -48,7 +48,7 @@ pub(super) static FUNCTIONS: &[Function] = &[
         &[NAME],
         |call| Box::pin(identity(call)),
     )
-    .differs("Has no value for a last minute that is only partly in the range."),
+    .differs("If the range ends within a minute, that last minute has no point."),
     Function::new(
         "randomWalkFunction",
         Group::Special,
@@ -57,7 +57,7 @@ pub(super) static FUNCTIONS: &[Function] = &[
         |call| Box::pin(random(call)),
     )
     .aliases(&["randomWalk"])
-    .differs("The values are independent, not a running sum."),
+    .differs("Each value is an independent random number, not a running sum of random numbers."),
     Function::new(
         "sinFunction",
         Group::Transform,

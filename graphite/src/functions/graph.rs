@@ -39,7 +39,7 @@ pub(super) static FUNCTIONS: &[Function] = &[
         &[SERIES_LIST, Param::optional("dashLength", Kind::Float).default(Literal::Number(5.0))],
         |call| Box::pin(dashed(call)),
     )
-    .differs("The name has three decimals, and `dashLength` must be positive."),
+    .differs("The name shows `dashLength` with three decimals, and `dashLength` must be positive."),
     Function::new(
         "drawAsInfinite",
         Group::Graph,

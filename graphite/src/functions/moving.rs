@@ -23,9 +23,9 @@ const EVALUATIONS_MAX: usize = 3;
 const WINDOW_SIZE: Param = Param::required("windowSize", Kind::IntOrInterval);
 const X_FILES_FACTOR: Param = Param::optional("xFilesFactor", Kind::Float);
 
-const WINDOWS: &str = "An interval is rounded down to whole steps, so the points stay on the \
-                       steps of the series; one of less than a step is rejected. A number of \
-                       points refers to the longest step among the series.";
+const WINDOWS: &str = "A window given as a duration is rounded down to whole steps, and is \
+    rejected if it is shorter than one step. A window given as a number of points uses the \
+    longest step among the input series.";
 
 pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
@@ -39,7 +39,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
     )
     .differs(
         "The first value of the range is left out of the average, so the result has one point \
-         less and each later value comes one step earlier. Windows are as in movingAverage.",
+         less and each later value comes one step earlier. The window size is interpreted as in \
+         `movingAverage`.",
     ),
     Function::new(
         "movingAverage",
@@ -68,8 +69,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
         |call| Box::pin(moving(call, call.name(), Reducer::Median)),
     )
     .differs(
-        "The median of an even number of values is the higher of the two in the middle, not \
-         their average. Windows are as in movingAverage.",
+        "The median of an even number of values is the higher of the two in the middle, not their \
+         average. The window size is interpreted as in `movingAverage`.",
     ),
     Function::new(
         "movingMin",
@@ -103,8 +104,9 @@ pub(super) static FUNCTIONS: &[Function] = &[
         |call| Box::pin(moving_window(call)),
     )
     .differs(
-        "stddev is rejected; stdev computes it. avg gives the name movingAverage. The median is \
-         as in movingMedian, and windows are as in movingAverage.",
+        "The aggregation `stddev` is rejected; use the function `stdev`. With `avg`, the name \
+         shows `movingAverage`. The median is computed as in `movingMedian`, and the window size \
+         is interpreted as in `movingAverage`.",
     ),
     Function::new(
         "stdev",
@@ -119,8 +121,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
         |call| Box::pin(stdev(call)),
     )
     .differs(
-        "The name has stddev. Values that are large or nearly equal give an accurate result, \
-         where graphite-web's and M3's running sums give rounding errors or null.",
+        "The name shows `stddev` instead of `stdev`. Large or nearly equal values give an \
+         accurate result, where graphite-web and M3 give rounding errors or null.",
     ),
 ];
 

@@ -26,9 +26,10 @@ pub(super) static FUNCTIONS: &[Function] = &[
         |call| Box::pin(time_shift(call)),
     )
     .differs(
-        "The name has no space, and an aggregate's name does not show the shift. A sign applies \
-         to one term, so 1h30min goes back 30 minutes. Points move by exactly the interval, \
-         even if that is not a whole number of steps.",
+        "The name has no space after the comma, and the name of an aggregate of the result does \
+         not show the shift. The implied minus sign applies only to the first term of the shift, \
+         so `1h30min` goes back only 30 minutes. Points move by exactly the shift, even if that \
+         is not a whole number of steps.",
     ),
     Function::new(
         "timeSlice",
@@ -42,9 +43,9 @@ pub(super) static FUNCTIONS: &[Function] = &[
         |call| Box::pin(time_slice(call)),
     )
     .differs(
-        "The name has the times as they were written, and an aggregate's name does not show the \
-         call. The times are compared with the time of each point; graphite-web assumes that \
-         the first point is at the start of the request.",
+        "The name shows the times as you wrote them, and the name of an aggregate of the result \
+         does not show this call. The slice uses the real time of each point; graphite-web \
+         assumes that the first point is at the start of the request.",
     ),
     Function::new(
         "timeStack",
@@ -59,7 +60,7 @@ pub(super) static FUNCTIONS: &[Function] = &[
         ],
         |call| Box::pin(time_stack(call)),
     )
-    .differs("Points move by exactly the shift, as in timeShift."),
+    .differs("Points move by exactly the shift, even if that is not a whole number of steps."),
 ];
 
 /// The argument `name` with its sign, which is minus unless it has one.

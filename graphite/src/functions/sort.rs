@@ -19,9 +19,11 @@ const REVERSE: Param = Param::optional("reverse", Kind::Boolean).default(Literal
 const COUNT_AND_FUNC: &[Param] =
     &[SERIES_LIST, Param::optional("n", Kind::Integer).default(Literal::Number(1.0)), FUNC];
 
-const TIES: &str = "Ties are in the order of their names, unless the list is already sorted.";
-const TIES_AND_STDDEV: &str = "Ties are in the order of their names, unless the list is already \
-                               sorted. `stddev` is that of a sample.";
+const TIES: &str = "Series with equal values are ordered by name, unless a function has \
+    already sorted the list.";
+const TIES_AND_STDDEV: &str = "Series with equal values are ordered by name, unless a \
+    function has already sorted the list. `stddev` is the sample standard deviation (divided \
+    by n - 1).";
 
 pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
@@ -97,8 +99,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
         |call| Box::pin(take(call, Reducer::Stddev, Order::Descending)),
     )
     .differs(
-        "Uses the standard deviation of a sample, and puts series without values last instead of \
-         dropping them. Ties are in the order of their names.",
+        "Uses the sample standard deviation (divided by n - 1), and puts series without values \
+         last instead of dropping them. Series with equal deviations are ordered by name.",
     ),
     Function::new(
         "sortBy",
@@ -108,7 +110,10 @@ pub(super) static FUNCTIONS: &[Function] = &[
         &[SERIES_LIST, FUNC, REVERSE],
         |call| Box::pin(sort_by(call)),
     )
-    .differs("The order is descending unless `func` is `min`, and `reverse` also reverses ties."),
+    .differs(
+        "The order is descending unless `func` is `min`. `reverse` also reverses the order of \
+         series with equal values.",
+    ),
     Function::new(
         "sortByMaxima",
         Group::Sorting,
@@ -124,7 +129,10 @@ pub(super) static FUNCTIONS: &[Function] = &[
         &[SERIES_LIST],
         |call| Box::pin(sorted(call, Reducer::Min, Order::Ascending)),
     )
-    .differs("Keeps series without a positive value. Ties are in the order of their names."),
+    .differs(
+        "Keeps series that have no positive value, which graphite-web drops. Series with equal \
+         minima are ordered by name.",
+    ),
     Function::new(
         "sortByName",
         Group::Sorting,

@@ -14,8 +14,9 @@ const INTERVAL: Param = Param::required("intervalString", Kind::Interval);
 
 const CONSOLIDATIONS: &[&str] =
     &["sum", "average", "avg", "avg_zero", "min", "max", "first", "last"];
-const CONSOLIDATES_AT_ONCE: &str = "Values are merged at once, from the first point on, so \
-    functions around the call see the merged ones. An aggregate's name does not show the call.";
+const CONSOLIDATES_AT_ONCE: &str = "The points are merged for `maxDataPoints` at this call, \
+    starting at the first point, so enclosing functions see the merged points. The name of \
+    an aggregate of the result does not show this call.";
 
 pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
@@ -26,7 +27,10 @@ pub(super) static FUNCTIONS: &[Function] = &[
         &[SERIES_LIST],
         |call| Box::pin(compress_periodic_gaps(call)),
     )
-    .differs("0 counts as a value; graphite-web takes it for a gap when it looks for the step."),
+    .differs(
+        "A point with the value 0 counts as a value. graphite-web takes it for a gap when it \
+         works out the step of the series.",
+    ),
     Function::new(
         "consolidateBy",
         Group::Special,
@@ -57,8 +61,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
         |call| Box::pin(hitcount(call)),
     )
     .differs(
-        "With alignToInterval, the intervals still end with the series, and the name does not \
-         show it.",
+        "With `alignToInterval`, the intervals are still counted back from the end of the series, \
+         and the name does not show the argument.",
     ),
     Function::new(
         "setXFilesFactor",
@@ -78,7 +82,10 @@ pub(super) static FUNCTIONS: &[Function] = &[
         &[SERIES_LIST, INTERVAL, FUNC, Param::optional("alignTo", Kind::Any)],
         |call| Box::pin(smart_summarize(call)),
     )
-    .differs("multiply skips nulls. An aggregate's name shows the call as summarize."),
+    .differs(
+        "The aggregation `multiply` skips nulls. The name of an aggregate of the result shows \
+         this call as `summarize`.",
+    ),
     Function::new(
         "summarize",
         Group::Transform,
@@ -92,7 +99,7 @@ pub(super) static FUNCTIONS: &[Function] = &[
         ],
         |call| Box::pin(summarize(call)),
     )
-    .differs("multiply skips nulls."),
+    .differs("The aggregation `multiply` skips nulls."),
 ];
 
 /// How many intervals it takes to cover `ms`. It is 0 if that is negative.

@@ -13,6 +13,7 @@ pub(super) static FUNCTIONS: &[Function] = &[Function::new(
     |call| Box::pin(call.select()),
 )
 .differs(
-    "Also selects series without tags, by `name`. Regular expressions have RE2's syntax. The name \
-     of an aggregate has the call with single quotes and without spaces.",
+    "Also selects series that have no tags, by the tag `name`. Regular expressions have RE2's \
+     syntax. The name of an aggregate of the result shows this call with single quotes and \
+     without spaces.",
 )];

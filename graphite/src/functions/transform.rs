@@ -17,7 +17,7 @@ const MIN_VALUE: Param = Param::optional("minValue", Kind::Float);
 const THRESHOLD: Param = Param::required("threshold", Kind::Float);
 
 const ONLY_IN_M3: &str = "graphite-web does not have it.";
-const THREE_DECIMALS: &str = "The name has the number with three decimals.";
+const THREE_DECIMALS: &str = "The name shows the numeric argument with three decimals.";
 
 pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
@@ -48,8 +48,9 @@ pub(super) static FUNCTIONS: &[Function] = &[
         |call| Box::pin(level::aggregate_line(call)),
     )
     .differs(
-        "Without keepStep, only the first series gets a line, the name has its path expression \
-         and three decimals, and stddev is that of a sample.",
+        "Without `keepStep`, only the first series gets a line, its name has the series' path \
+         expression and the value with three decimals, and `stddev` is the sample standard \
+         deviation (divided by n - 1).",
     ),
     Function::new(
         "changed",
@@ -66,8 +67,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
         |call| Box::pin(sequence::delay(call)),
     )
     .differs(
-        "With 0 steps the values stay; graphite-web drops them all. An aggregate's name does \
-         not show the call.",
+        "A delay of 0 steps keeps the values; graphite-web drops them all. The name of an \
+         aggregate of the result does not show this call.",
     ),
     Function::new(
         "derivative",
@@ -100,8 +101,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
         |call| Box::pin(sequence::integral_by_interval(call)),
     )
     .differs(
-        "The interval is rounded down to whole steps and counted from the first point, not from \
-         the start of the request. The name has it without quotes.",
+        "The interval is rounded down to whole steps, and counted from the first point instead of \
+         the start of the request. The name shows the interval without quotes.",
     ),
     Function::new(
         "interpolate",
@@ -115,7 +116,7 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new("invert", Group::Transform, "Divides 1 by each value.", &[SERIES_LIST], |call| {
         Box::pin(arithmetic::invert(call))
     })
-    .differs("0 gives infinity, not null."),
+    .differs("The inverse of 0 is infinity; graphite-web returns null."),
     Function::new(
         "isNonNull",
         Group::Transform,
@@ -197,8 +198,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
         |call| Box::pin(sequence::per_second(call)),
     )
     .differs(
-        "Without minValue, maxValue has no effect, the value after a gap is the rate over the \
-         gap instead of null, and results are not rounded to six decimals.",
+        "Unless `minValue` is given, `maxValue` has no effect, and the first point after a gap is \
+         the rate over the gap instead of null. Results are not rounded to six decimals.",
     ),
     Function::new(
         "pow",
@@ -208,8 +209,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
         |call| Box::pin(arithmetic::pow(call)),
     )
     .differs(
-        "Null to the power of 0 is 1, and an infinite result is not null. The name has a space \
-         and six decimals.",
+        "Null to the power of 0 is 1, and an infinite result stays infinite instead of becoming \
+         null. The name shows the exponent after a space and with six decimals.",
     ),
     Function::new(
         "removeAbovePercentile",
@@ -253,8 +254,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
     )
     .aliases(&["roundFunction"])
     .differs(
-        "Halves are rounded away from zero, not to the even neighbor. The name has \
-         roundFunction, and no precision of 0.",
+        "Halves are rounded away from zero, not to the even neighbor. The name always shows \
+         `roundFunction`, and leaves out a precision of 0.",
     ),
     Function::new(
         "scale",
@@ -271,7 +272,10 @@ pub(super) static FUNCTIONS: &[Function] = &[
         &[SERIES_LIST, Param::required("seconds", Kind::Integer)],
         |call| Box::pin(arithmetic::scale_to_seconds(call)),
     )
-    .differs("A fraction of a second is dropped, and results are not rounded to six decimals."),
+    .differs(
+        "The argument `seconds` is rounded down to a whole number, and results are not rounded to \
+         six decimals.",
+    ),
     Function::new(
         "sigmoid",
         Group::Transform,
@@ -318,8 +322,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
         |call| Box::pin(arithmetic::transform_null(call)),
     )
     .differs(
-        "Without referenceSeries, the name has the value with three decimals. A longer \
-         reference does not lengthen a series.",
+        "Without `referenceSeries`, the name shows the replacement value with three decimals. A \
+         reference series that is longer than the input does not add points to the result.",
     ),
 ];
 

@@ -71,63 +71,63 @@ const TABLE: [(Share, Definition); 28] = {
     use Share::*;
 
     [
-        (UnflushedSamples, row("unflushed_samples", 8, "The commit logs at which a flush begins")),
-        (QueryResults, row("query_results", 8, "Results of queries; more must leave memory free")),
+        (UnflushedSamples, row("unflushed_samples", 8, "Samples that are not flushed yet; a flush begins at this size at the latest")),
+        (QueryResults, row("query_results", 8, "Results of running queries; they may take more while enough memory is free")),
         (
             QueryCache,
-            row("query_cache", 32, "Cached results, unless `memory.queryCache` is set")
+            row("query_cache", 32, "The cache of query results, unless `memory.queryCache` sets its size")
                 .at_least(32 * MIB)
                 .at_most(4096 * MIB),
         ),
-        (ReadBatches, row("read_batches", 12, "Samples that queries have loaded from files")),
+        (ReadBatches, row("read_batches", 12, "Samples that running queries have loaded from block files")),
         (
             OpenFiles,
             row(
                 "open_files",
                 16,
-                "Labels of a namespace's open block files and summaries of days; never above 1/8",
+                "Labels of a namespace's open block files, and cached daily summaries for long queries; never above 1/8",
             )
             .at_least(64 * MIB),
         ),
-        (BucketResponses, row("bucket_responses", 16, "Responses that are not in the cache yet")),
+        (BucketResponses, row("bucket_responses", 16, "Data from object storage that is not in the disk cache yet")),
         (
             ClientTransfers,
-            row("client_transfers", 16, "One client's unfinished bodies and unread responses"),
+            row("client_transfers", 16, "One client's request bodies that are still arriving, and its unread responses"),
         ),
-        (Relabeling, row("relabeling", 8, "Cached outcomes of relabeling")),
-        (RejectedSeries, row("rejected_series", 32, "Routes of series beyond a tenant's limits")),
-        (ScrapeGrowth, row("scrape_growth", 4, "What scrapes take beyond their usual size")),
-        (ScrapeQueues, row("scrape_queues", 8, "Scrapes that wait, while memory is scarce")),
-        (KubernetesObjects, row("kubernetes_objects", 10, "Objects that discovery watches")),
-        (RuleGroups, row("rule_groups", 8, "Groups of the configuration API")),
-        (RuleFiles, row("rule_files", 8, "Groups of rule files")),
-        (RuleResults, row("rule_results", 4, "Alerts and results of rules")),
-        (ListedAlerts, row("listed_alerts", 8, "Alerts in responses")),
-        (RuleRequests, row("rule_requests", 4, "Other requests and responses about rules")),
-        (Notifications, row("notifications", 8, "Alerts that wait for Alertmanagers")),
-        (RuleYaml, row("rule_yaml", 32, "The largest rule group, with its aliases expanded")),
-        (BucketObjects, row("bucket_objects", 1, "The files that all workers upload at once")),
+        (Relabeling, row("relabeling", 8, "Cached results of relabeling rules")),
+        (RejectedSeries, row("rejected_series", 32, "A cache of the series that a tenant's limits have rejected")),
+        (ScrapeGrowth, row("scrape_growth", 4, "The pool for scrapes that are much larger than their target's previous scrape")),
+        (ScrapeQueues, row("scrape_queues", 8, "Scrapes that wait to be stored; applies only while the node is short of memory")),
+        (KubernetesObjects, row("kubernetes_objects", 10, "Kubernetes objects that service discovery watches")),
+        (RuleGroups, row("rule_groups", 8, "Rule groups that were created through the configuration API")),
+        (RuleFiles, row("rule_files", 8, "Rule groups from rule files")),
+        (RuleResults, row("rule_results", 4, "Active alerts, and the results of rule evaluations")),
+        (ListedAlerts, row("listed_alerts", 8, "Alerts in API responses that are being sent")),
+        (RuleRequests, row("rule_requests", 4, "Requests and responses of the rules API, apart from their alerts")),
+        (Notifications, row("notifications", 8, "Alerts that wait to be sent to Alertmanagers")),
+        (RuleYaml, row("rule_yaml", 32, "The largest size of a rule group, with its YAML aliases expanded")),
+        (BucketObjects, row("bucket_objects", 1, "The total size of the block files that are uploaded to object storage at a time")),
         (
             FewSeries,
-            row("few_series", 64, "So many bytes of series need no free memory to be maintained")
+            row("few_series", 64, "Until the active series take this much, new ones are accepted without a check of the free memory")
                 .at_least(2 * MIB),
         ),
-        (TransferRoom, row("transfer_room", 4, "A client beyond its share leaves this free")),
-        (Scarce, row("scarce", 8, "With less free, the node flushes early and empties caches")),
+        (TransferRoom, row("transfer_room", 4, "A client may exceed `client_transfers` only while this much memory is free")),
+        (Scarce, row("scarce", 8, "With less free memory, the node is short of memory: it flushes early and empties caches")),
         (
             LargeWriteRoom,
-            row("large_write_room", 8, "A large write leaves this free").at_most(128 * MIB),
+            row("large_write_room", 8, "A large write must leave this much memory free for other writes").at_most(128 * MIB),
         ),
         (
             WriteRoom,
-            row("write_room", 16, "With less free, writes wait and no series is added")
+            row("write_room", 16, "With less free memory, writes wait and no new series is accepted")
                 .at_most(64 * MIB),
         ),
-        (RulesResume, row("rules_resume", 16, "With this free, a full node leads rules again")),
-        (WritesResume, row("writes_resume", 32, "With this free, a full node takes writes again")),
+        (RulesResume, row("rules_resume", 16, "A node that has reached the limit takes over rule groups again once this much is free")),
+        (WritesResume, row("writes_resume", 32, "A node that has reached the limit accepts writes again once this much is free")),
         (
             AllocatorGrowth,
-            row("allocator_growth", 128, "After such growth, freed memory is returned at once"),
+            row("allocator_growth", 128, "When memory use has grown by this much, the node returns freed memory to the operating system at once"),
         ),
     ]
 };

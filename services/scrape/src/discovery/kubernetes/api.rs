@@ -41,7 +41,9 @@ pub(super) enum ApiError {
     Timeout,
     #[error("the server has ended the watch at once")]
     Ended,
-    #[error("the list does not end within {PAGES_MAX} pages and {LIST_TIMEOUT:?}")]
+    #[error(
+        "the list does not end within {PAGES_MAX} pages and {LIST_TIMEOUT:?}, or repeats a page"
+    )]
     Endless,
     #[error(
         "the objects need more than {} MiB, which is a tenth of memory.limit: raise that, or \
