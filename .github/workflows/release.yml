@@ -41,7 +41,7 @@ jobs:
         run: |
           git config --global --add safe.directory "$PWD"
           apt-get update -qq
-          apt-get install -y -qq --no-install-recommends iproute2 jq lintian procps systemd zstd
+          apt-get install -y -qq --no-install-recommends etcd-client etcd-server iproute2 jq lintian procps systemd zstd
       - name: Build the binary, the packages and the image
         run: deploy/release target/packages
       - name: Install and upgrade the packages

@@ -128,7 +128,7 @@ groups:
         for: 1h
         labels: {severity: info}
         annotations:
-          summary: "{{ $labels.instance }} runs without io_uring and is slower than it could be."
+          summary: "{{ $labels.instance }} runs without io_uring, which takes a little more CPU."
           description: "Reason: {{ $labels.reason }}. In containers this is usually the seccomp profile."
           runbook: docs/install.md#io_uring
           runbook_url: http://localhost:7201/?view=docs&page=install&section=io_uring

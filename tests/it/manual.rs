@@ -24,7 +24,16 @@ const MINUTE_MS: i64 = 60_000;
 /// Pages that are checked by the tests that generate them.
 const GENERATED: [&str; 3] = ["configuration.md", "graphite-functions.md", "metrics.md"];
 /// Pages whose reader already has data. Their nodes start with the series `up` of two targets.
-const SEEDED: [&str; 4] = ["backup.md", "durability.md", "operations.md", "security.md"];
+const SEEDED: [&str; 8] = [
+    "api.md",
+    "backup.md",
+    "capacity-planning.md",
+    "durability.md",
+    "export.md",
+    "graphite.md",
+    "operations.md",
+    "security.md",
+];
 /// Blocks that begin with these build or install something, and are not run.
 const BUILD_COMMANDS: [&str; 6] = ["cargo ", "docker ", "deploy/", "helm ", ".ci/", "target/"];
 /// The programs that the manual uses besides the base system.

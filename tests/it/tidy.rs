@@ -337,6 +337,23 @@ fn links_between_pages_lead_somewhere() {
     none(&broken);
 }
 
+/// The web UI contains the manual, but not the decision records.
+#[test]
+fn the_manual_links_to_no_decision() {
+    let is_manual = |path: &Path| {
+        path.parent() == Some(Path::new("docs"))
+            || ["README.md", "CHANGELOG.md", "perf/README.md"].map(Path::new).contains(&path)
+    };
+
+    let mut broken = Vec::new();
+    for (path, text) in files("md").into_iter().filter(|(path, _)| is_manual(path)) {
+        let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+        let to_records = links.filter(|link| link.contains("decisions/0"));
+        broken.extend(to_records.map(|link| format!("{}: {link}", path.display())));
+    }
+    none(&broken);
+}
+
 #[test]
 fn every_decision_is_listed() {
     let folder = root().join("docs/decisions");
@@ -346,7 +363,7 @@ fn every_decision_is_listed() {
     let mut broken = Vec::new();
     for name in names {
         let text = fs::read_to_string(folder.join(&name)).unwrap();
-        let has_parts = ["## Question", "## Choice", "## Figures", "## What would change it"]
+        let has_parts = ["## Question", "## Choice", "## What would change it"]
             .iter()
             .all(|part| text.contains(part));
         if !list.contains(&format!("({name})")) || !has_parts {

@@ -284,8 +284,8 @@ securityContext:
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
 # Of the node's container; the others get RuntimeDefault.
-# RuntimeDefault blocks io_uring with containerd 2 and Docker from 25 on; the node then runs on epoll, which is slower. To allow
-# it, copy deploy/docker/seccomp.json to /var/lib/kubelet/seccomp/m3ring.json on each machine, and set:
+# RuntimeDefault blocks io_uring with containerd 2 and Docker from 25 on; the node then runs on epoll, which takes a little more CPU.
+# To allow it, copy deploy/docker/seccomp.json to /var/lib/kubelet/seccomp/m3ring.json on each machine, and set:
 #   seccompProfile: {type: Localhost, localhostProfile: m3ring.json}
 seccompProfile: {type: RuntimeDefault}
 

@@ -1,5 +1,5 @@
 //! Known series of Influx, text and OTLP are recognized by the bytes that were sent, without their
-//! labels being read (decision 0035).
+//! labels being read (decision 0011).
 //!
 //! A decoder says which bytes determine a sample's labels. Their fingerprint is the sample's
 //! *name*. A router learns names from a batch that has labels too.

@@ -62,7 +62,7 @@ pub struct Options {
 
 impl Options {
     /// Whether a frame waits for requests that are likely to come. On a node with more cores they
-    /// wait before they wake the core (decision 0057).
+    /// wait before they wake the core (decision 0004).
     #[must_use]
     pub const fn gathers_requests(&self) -> bool {
         self.shards.core_count <= 2

@@ -107,7 +107,7 @@ impl Input {
         Self { status: Some(status), ..self }
     }
 
-    /// Allows a multiple of [`WORK_MAX`], for a step that decision 0067 lists as not yielding.
+    /// Allows a multiple of [`WORK_MAX`], for a step that `docs/limits.md` lists as not yielding.
     pub(super) fn stalling(self, factor: u64) -> Self {
         Self { work_max: factor * WORK_MAX, ..self }
     }
