@@ -88,7 +88,7 @@ impl Default for BucketOptions {
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
     /// How often a node looks for work, and asks its peers for their objects.
-    pub look_every: Duration,
+    pub check_every: Duration,
     /// How long the files of a period must be unchanged before it is uploaded.
     pub settle: Duration,
     /// How long a replica waits for each replica that is ahead of it in the order of uploading.
@@ -121,14 +121,14 @@ impl BucketSetup {
         let bucket = Arc::new(Bucket::configure(&url.name, &url.prefix, env)?);
         Client::new(Arc::clone(&bucket), 1).map_err(RequestError::from)?;
 
-        let look_every = Duration::from_secs(2);
+        let check_every = Duration::from_secs(2);
         let timing = Timing {
-            look_every,
+            check_every,
             settle: Duration::from_secs(5),
             takeover: HOUR,
             retry_after: Duration::from_secs(20),
             renew_every: HOUR,
-            collect_every: (options.delete_after / 2).clamp(look_every, DAY),
+            collect_every: (options.delete_after / 2).clamp(check_every, DAY),
             earlier_runs_after: DAY,
         };
         Ok(Self { url, options: options.clone(), timing, part_bytes: 8 << 20, bucket })

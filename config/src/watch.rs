@@ -10,10 +10,10 @@ use std::time::Duration;
 
 const POLL_EVERY: Duration = Duration::from_secs(2);
 /// A change must last this long, so that a file which is being written has no effect.
-const SETTLED_AFTER: Duration = Duration::from_millis(200);
+const UNCHANGED_FOR: Duration = Duration::from_millis(200);
 /// The longest wait for the contents to stop changing, since a pattern with many files may never
 /// stop.
-const SETTLING_MAX: Duration = Duration::from_secs(5);
+const CHANGING_MAX: Duration = Duration::from_secs(5);
 
 /// Why the changed contents of a file were not applied.
 pub enum Rejection {
@@ -48,9 +48,9 @@ impl<C: PartialEq> WatchedFile<C> {
         let mut contents = read().await?;
         let begun = time::now();
         while self.seen.borrow().as_ref() != Some(&contents) {
-            time::sleep(SETTLED_AFTER).await;
+            time::sleep(UNCHANGED_FOR).await;
             let earlier = std::mem::replace(&mut contents, read().await?);
-            if earlier != contents && time::now().since(begun) < SETTLING_MAX {
+            if earlier != contents && time::now().since(begun) < CHANGING_MAX {
                 continue;
             }
 

@@ -213,7 +213,7 @@ impl Admission {
             }
             if client.queue.len() >= client.queued_max(share, self.limits.delay, entered) {
                 client.overflowed = Some(entered);
-                return State::Excess;
+                return State::QueueFull;
             }
             let admitted = Gate::new();
             client.queue.insert(number, (fingerprint, admitted.clone()));
@@ -250,7 +250,7 @@ enum State {
     /// The read waits in the queue. The gate closes when the read gets a slot.
     Queued(Gate),
     /// The queue had no room. The read is rejected, unless it finishes in a trial.
-    Excess,
+    QueueFull,
 }
 
 /// A read's slot or its place in the queue. Dropping the ticket releases either.
@@ -317,7 +317,7 @@ impl Ticket<'_> {
             State::Queued(admitted) => {
                 time::timeout(self.wait_left(timeout), admitted.closed()).await.is_ok()
             }
-            State::Excess => false,
+            State::QueueFull => false,
         };
         if is_admitted {
             return Ok(timeout.saturating_sub(time::now().since(self.entered)));

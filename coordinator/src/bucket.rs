@@ -200,7 +200,7 @@ impl BucketManager {
 
             Box::pin(self.save_waits()).await;
             if !has_worked {
-                time::tick(self.timing.look_every).await;
+                time::tick(self.timing.check_every).await;
             }
         }
     }
@@ -226,7 +226,7 @@ impl BucketManager {
     /// Does one round in a namespace. Returns false if it had nothing to do.
     async fn step(&self, namespace: NamespaceId) -> Result<bool, BucketError> {
         let _purging = self.purging.acquire(1).await;
-        let Some(listing) = self.look_at(namespace).await? else { return Ok(false) };
+        let Some(listing) = self.refresh_listing(namespace).await? else { return Ok(false) };
         let Some(situation) = self.situation(false) else { return Ok(false) };
         let round = self.plan(&listing.inventory, &situation);
         if !self.is_verified.get() {
@@ -321,7 +321,7 @@ impl BucketManager {
         let fingerprint = inventory.fingerprint();
         let is_current = |(of, at): (u64, Duration)| {
             of == fingerprint
-                && situation.uptime.saturating_sub(at) < self.timing.look_every * IDLE_LOOKS
+                && situation.uptime.saturating_sub(at) < self.timing.check_every * IDLE_LOOKS
         };
 
         self.with_summary(inventory.namespace, |summary| {
@@ -393,7 +393,7 @@ impl BucketManager {
     pub(crate) async fn rewrite_deleted(&self, namespace: NamespaceId) -> Result<(), BucketError> {
         loop {
             let _purging = self.purging.acquire(1).await;
-            let Some(Listing { inventory, .. }) = self.look_at(namespace).await? else {
+            let Some(Listing { inventory, .. }) = self.refresh_listing(namespace).await? else {
                 return Ok(());
             };
             let Some(situation) = self.situation(true) else { return Ok(()) };

@@ -9,7 +9,7 @@ use m3_dbnode::error::FetchError;
 use m3_dbnode::memory::Memory;
 use m3_dbnode::tenant::QueryOwner;
 use m3_io::mesh::Port;
-use m3_io::{CoreId, all_settled, oneshot, panics};
+use m3_io::{CoreId, all_arrived, oneshot, panics};
 use m3_metric::slices;
 use m3_query::{Job, Pool};
 use std::pin::pin;
@@ -86,7 +86,7 @@ impl Cores<'_> {
             replies.push(pending);
         }
 
-        all_settled(&replies).await;
+        all_arrived(&replies).await;
         for reply in replies {
             reply.await.map_err(|_| FetchError::Exiting)??;
         }

@@ -400,7 +400,7 @@ impl Deleter {
         let tombstones_max = flushing.tombstones_max();
 
         loop {
-            time::sleep(flushing.look_every() * LOOKS_OF_FLUSHES).await;
+            time::sleep(flushing.check_every() * LOOKS_OF_FLUSHES).await;
             let many = |id: &NamespaceId| {
                 // Cleaning keeps the tombstones of cluster-wide deletions, so those do not count.
                 let count = self

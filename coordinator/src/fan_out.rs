@@ -19,7 +19,7 @@ use m3_dbnode::storage::range_ns;
 use m3_dbnode::tenant::QueryOwner;
 use m3_io::mesh::Port;
 use m3_io::time::{self, Monotonic};
-use m3_io::{CoreId, Gone, PendingReply, all_settled, oneshot};
+use m3_io::{CoreId, Gone, PendingReply, all_arrived, oneshot};
 use outbox::FragmentOutbox;
 use std::sync::Arc;
 
@@ -189,7 +189,7 @@ fn for_core<R: Request>(
 
 async fn receive_all<T>(replies: Vec<PendingReply<T>>) -> Result<Vec<T>, Gone> {
     if replies.len() > 1 {
-        all_settled(&replies).await;
+        all_arrived(&replies).await;
     }
 
     let mut responses = Vec::with_capacity(replies.len());

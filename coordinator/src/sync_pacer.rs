@@ -3,7 +3,7 @@
 //!
 //! A write costs one sync of the commit log on every core that it touches. While the node syncs
 //! faster than its configured rate, writes are held back and then released together, so that they
-//! share their syncs (decision 0071). A race between cores can only release a write too early,
+//! share their syncs (decision 0004). A race between cores can only release a write too early,
 //! which is harmless.
 //!
 //! Invariant: a write waits for at most a quarter of the time that its connection was idle before

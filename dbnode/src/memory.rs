@@ -381,7 +381,7 @@ impl Memory {
 #[cfg(test)]
 mod tests {
     use super::{Memory, share_of};
-    use m3_io::budget::{Budget, LOOK_EVERY};
+    use m3_io::budget::{Budget, CHECK_EVERY};
     use m3_io::driver::Driver;
     use m3_io::time;
     use std::pin::{Pin, pin};
@@ -417,7 +417,7 @@ mod tests {
 
     /// Whether `future` is still waiting after it has checked a few times.
     async fn waits<T>(future: Pin<&mut impl Future<Output = T>>) -> bool {
-        time::timeout(3 * LOOK_EVERY, future).await.is_err()
+        time::timeout(3 * CHECK_EVERY, future).await.is_err()
     }
 
     fn run(test: impl Future<Output = ()>) {
@@ -438,7 +438,7 @@ mod tests {
 
             let mut second = pin!(memory.admit_write());
             let mut body = memory.budget.empty_reservation();
-            let mut third = pin!(body.extend_soon(1));
+            let mut third = pin!(body.extend_or_wait(1));
             assert!(waits(first.as_mut()).await, "it began before the release ended");
             assert!(waits(second.as_mut()).await, "it began just after that");
             assert!(waits(third.as_mut()).await, "its body is still arriving");
@@ -473,7 +473,7 @@ mod tests {
         run(async {
             let _pending_release = memory.budget.announce_release();
             let mut body = memory.budget.empty_reservation();
-            let mut write = pin!(body.extend_soon(2000));
+            let mut write = pin!(body.extend_or_wait(2000));
             assert!(!memory.is_scarce());
             assert!(waits(write.as_mut()).await && memory.is_scarce());
         });

@@ -31,7 +31,7 @@ pub const FRESH_FOR: Duration = Duration::from_millis(5);
 /// after which Prometheus, the OpenTelemetry Collector and most others retry a request.
 pub const WAIT_MAX: Duration = Duration::from_secs(8);
 /// How often a task that waits for memory checks again.
-pub const LOOK_EVERY: Duration = Duration::from_millis(10);
+pub const CHECK_EVERY: Duration = Duration::from_millis(10);
 
 /// The memory budget, shared by all cores.
 #[derive(Debug)]
@@ -152,7 +152,7 @@ impl Budget {
     pub async fn wait(&self, until: Monotonic) -> bool {
         let is_worth_it = self.is_release_pending() && time::now() < until;
         if is_worth_it {
-            time::sleep(LOOK_EVERY).await;
+            time::sleep(CHECK_EVERY).await;
         }
         is_worth_it
     }
@@ -176,7 +176,7 @@ impl Budget {
 
         self.waiting_writes.fetch_add(1, Ordering::Relaxed);
         let _waiting = WaitingWrite(self);
-        time::sleep(LOOK_EVERY).await;
+        time::sleep(CHECK_EVERY).await;
         true
     }
 
@@ -298,7 +298,7 @@ impl MemoryReservation {
     }
 
     /// Like [`Self::extend`], but waits up to [`WAIT_MAX`] if memory is about to be freed.
-    pub async fn extend_soon(&mut self, more: u64) -> bool {
+    pub async fn extend_or_wait(&mut self, more: u64) -> bool {
         let until = time::now().plus(WAIT_MAX);
         loop {
             if self.extend(more) {

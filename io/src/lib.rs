@@ -65,7 +65,7 @@ pub use error::{Gone, IoError, PathError, os_code, without_path};
 pub use failpoint::failpoint;
 pub use local::{Gate, Notify, Pass, Permit, Semaphore};
 pub use m3_macros::boxed;
-pub use oneshot::{PendingReply, ReplyTo, all_settled, oneshot};
+pub use oneshot::{PendingReply, ReplyTo, all_arrived, oneshot};
 pub use pool::run as run_blocking;
 pub use task::{
     BoxFuture, Either, JoinHandle, give_way, in_slices, join_all, race, spawn, spawn_join,

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::error::Gone;
 use crate::time::{self, Monotonic};
-use crate::{CoreId, ReplyTo, all_settled, oneshot};
+use crate::{CoreId, ReplyTo, all_arrived, oneshot};
 
 /// A core's access to all cores. Ports are created on one thread, then moved to their cores.
 #[derive(Debug)]
@@ -154,7 +154,7 @@ impl<M> Port<M> {
             }
         }
 
-        all_settled(&waiting).await;
+        all_arrived(&waiting).await;
         for reply in waiting {
             match reply.await {
                 Ok(value) => results.push(value),

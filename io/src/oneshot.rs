@@ -81,7 +81,7 @@ fn complete<T>(shared: &Shared<T>, with: Slot<T>) {
 
 /// Waits until each of `replies` has arrived or has lost its sender. The task is woken only once,
 /// by the last reply; awaiting the replies one by one could wake its core for each.
-pub async fn all_settled<'a, T: 'a>(replies: impl IntoIterator<Item = &'a PendingReply<T>>) {
+pub async fn all_arrived<'a, T: 'a>(replies: impl IntoIterator<Item = &'a PendingReply<T>>) {
     /// The waker of all pending replies. Each pending reply holds a reference to it. Dropping the
     /// last reference closes the `_open` channel, which wakes the task.
     struct Countdown {

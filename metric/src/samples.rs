@@ -95,7 +95,7 @@ impl Details {
 
     /// Details with only a start time, in milliseconds since the epoch.
     #[must_use]
-    pub const fn begun(start_ms: i64) -> Self {
+    pub const fn with_start(start_ms: i64) -> Self {
         Self { start_ms, stamp_ms: 0 }
     }
 

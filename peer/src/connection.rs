@@ -230,12 +230,12 @@ impl Connection {
     }
 
     async fn watch(self: Rc<Self>, ping_every: Duration, silence_max: Duration) {
-        let look_every = ping_every / 2;
+        let check_every = ping_every / 2;
         let mut looked = time::now();
 
-        while let Either::Right(()) = race(self.open.closed(), time::tick(look_every)).await {
+        while let Either::Right(()) = race(self.open.closed(), time::tick(check_every)).await {
             let now = time::now();
-            if now.since(looked) > look_every * 2 {
+            if now.since(looked) > check_every * 2 {
                 // This core was busy or asleep. What came in the meantime was not read.
                 self.heard.set(now);
             }
@@ -249,7 +249,7 @@ impl Connection {
             // A ping during the handshake could arrive after it, in the wrong version.
             let is_idle = self.outgoing.borrow().is_agreed() && self.outgoing.borrow().is_empty();
             // Requests that are sent at every look make pings unnecessary.
-            if is_idle && now.since(self.last_sent.get()) >= look_every * 3 / 2 {
+            if is_idle && now.since(self.last_sent.get()) >= check_every * 3 / 2 {
                 self.send(Message::about(0, Kind::PING, Vec::new()));
             }
         }

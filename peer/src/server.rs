@@ -19,7 +19,7 @@ use crate::outgoing::Withdrawn;
 use crate::{LANES, ListenerCounts, Options};
 
 /// How often a stopping link checks whether its responses have been sent.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const CHECK_EVERY: Duration = Duration::from_millis(5);
 
 /// A request of another node. It ends with [`IncomingRequest::respond`] or
 /// [`IncomingRequest::reject`]; dropping it rejects it.
@@ -181,7 +181,7 @@ impl ServerLink {
         }
 
         while self.connection.waiting_bytes() > 0 && self.connection.reason().is_none() {
-            time::sleep(LOOK_EVERY).await;
+            time::sleep(CHECK_EVERY).await;
         }
         self.connection.end(EndReason::Stopped(why.into()));
     }

@@ -64,7 +64,7 @@ pub trait Backend {
 
     /// If this node has imported the data of a Prometheus, the time at which it found that
     /// Prometheus stopped. Prometheus has evaluated the rules until then.
-    fn replaced_until_ms(&self) -> Option<i64> {
+    fn prometheus_stopped_ms(&self) -> Option<i64> {
         None
     }
 

@@ -136,7 +136,7 @@ pub enum RuleError {
     #[error("waits until the history in its range is imported")]
     AwaitedImport,
     #[error("waits for its query offset to pass, since Prometheus has evaluated that time")]
-    Replaced,
+    EvaluatedByPrometheus,
     #[error("waits until the node has recorded a metric that Prometheus recorded before")]
     AwaitedRecording,
     #[error("rule result is not a vector or scalar")]

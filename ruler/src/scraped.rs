@@ -19,7 +19,7 @@ pub struct Target {
     /// The job's scrape interval before `since_ms`, or zero.
     pub previous_interval_ms: i64,
     /// Whether its series may have another `job` or `instance` than its `up`.
-    pub may_rename: bool,
+    pub may_change_identity: bool,
     /// Whether the node's write relabeling may drop the target's `up` series, or change its labels.
     pub may_lack_up: bool,
 }

@@ -21,7 +21,7 @@ use crate::error::{AwsConfigError, RequestError};
 use crate::s3::{Listing, Request, was_found};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use exchange::Patience;
+use exchange::RetryPolicy;
 use m3_http::client::{Client as HttpClient, Proxy, Url};
 use m3_io::net::tls::Connector;
 use m3_io::time::{self, Monotonic};
@@ -67,7 +67,7 @@ pub struct Client {
     http: HttpClient,
     tls: Connector,
     /// The retries and timeouts of the requests that no query waits for.
-    patience: Patience,
+    patience: RetryPolicy,
     /// The credentials, and when to ask for newer ones.
     credentials: RefCell<Option<(Credentials, i64)>>,
     /// Held while credentials are fetched, so that only one fetch at a time occupies a thread.
@@ -88,7 +88,7 @@ impl Client {
         Ok(Self {
             http: HttpClient::new(url, proxy).with_idle_connections(reads_max + HEDGES_MAX),
             tls: bucket.tls.for_cores(),
-            patience: Patience::BACKGROUND,
+            patience: RetryPolicy::BACKGROUND,
             credentials: RefCell::default(),
             fetching: Semaphore::new(1),
             reads: Semaphore::new(reads_max),
@@ -146,10 +146,10 @@ impl Client {
             }
             self.stats.borrow_mut().hedges += 1;
             // The deadline is now, so the second request is not retried if it is throttled.
-            Box::pin(read(Patience::QUERY.until(Some(time::now())))).await.ok()
+            Box::pin(read(RetryPolicy::QUERY.until(Some(time::now())))).await.ok()
         };
 
-        let mut first = pin!(read(Patience::QUERY.until(deadline)));
+        let mut first = pin!(read(RetryPolicy::QUERY.until(deadline)));
         match race(first.as_mut(), hedge).await {
             Either::Left(result) => result,
             Either::Right(Some(bytes)) => Ok(bytes),

@@ -228,7 +228,7 @@ pub fn runs_of(times_ns: &[i64], all: &[Details], mut each: impl FnMut(DetailRun
             each(DetailRun {
                 first_ns: times[0],
                 last_ns: times[times.len() - 1],
-                details: Details::begun(same[0].start_ms),
+                details: Details::with_start(same[0].start_ms),
             });
         }
     }

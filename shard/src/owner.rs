@@ -92,7 +92,7 @@ impl ShardRange {
 
     /// Whether `core` is responsible for removing the files of this range.
     #[must_use]
-    pub fn is_kept_by(self, core: CoreId, shards: ShardMap) -> bool {
+    pub fn is_owned_by(self, core: CoreId, shards: ShardMap) -> bool {
         shards.cores_of(self).0 == core
     }
 }

@@ -331,7 +331,7 @@ mod tests {
                 let count = *count as f64;
                 runs.push_histogram(*ts, Histogram { count, ..Histogram::default() });
             }
-            let details = Details::begun(*start_ms);
+            let details = Details::with_start(*start_ms);
             if !details.is_none() {
                 runs.push_details([super::DetailRun { first_ns: *ts, last_ns: *ts, details }]);
             }

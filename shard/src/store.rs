@@ -173,7 +173,8 @@ impl CoreStore {
             let found = listed.finished.iter().copied().filter(|file| is_ours(&file.name));
             let found: Vec<_> = found.collect();
             let corrupt: Vec<_> = listed.corrupt.iter().copied().filter(is_ours).collect();
-            for name in listed.unfinished.iter().filter(|name| name.part.is_kept_by(core, shards)) {
+            for name in listed.unfinished.iter().filter(|name| name.part.is_owned_by(core, shards))
+            {
                 file::remove(dir.join(name.unfinished_name())).await?;
             }
 
@@ -229,7 +230,7 @@ impl CoreStore {
     /// file. Other cores may read it too, if a run with another number of cores wrote it.
     #[must_use]
     pub fn keeps(&self, name: &BlockName) -> bool {
-        name.part.is_kept_by(self.core, self.shards)
+        name.part.is_owned_by(self.core, self.shards)
     }
 
     /// Drops what is older than each namespace's retention: samples from memory, and block files
@@ -249,7 +250,7 @@ impl CoreStore {
 
         let core = self.core;
         let shards = self.shards;
-        expired.retain(|file| file.name.part.is_kept_by(core, shards));
+        expired.retain(|file| file.name.part.is_owned_by(core, shards));
         (bytes, expired)
     }
 
@@ -269,7 +270,7 @@ impl CoreStore {
             let id = store.id();
             let limit_ns = store.kept_from(now_ns);
             let may_go =
-                |name: &BlockName| name.part.is_kept_by(core, shards) && may_go(&(id, *name));
+                |name: &BlockName| name.part.is_owned_by(core, shards) && may_go(&(id, *name));
             let files = store.volumes_mut().take_oldest(limit_ns, bytes, may_go);
             bytes = bytes.saturating_sub(files.iter().map(|file| file.bytes).sum());
             taken.extend(files);

@@ -98,7 +98,7 @@ pub(super) async fn run_bucket(core: &Core, control_plane: &ControlPlane, snapsh
     };
 
     while config.discovery.is_cluster() && control_plane.cluster_id().is_none() {
-        time::sleep(setup.timing.look_every).await;
+        time::sleep(setup.timing.check_every).await;
     }
     let cluster = control_plane.cluster_id().map(|id| RandomId(id.0));
 

@@ -9,7 +9,7 @@ use super::core::Core;
 use super::windows::{CHECK_EVERY, CLOSED_WITHIN, last_end};
 use m3_coordinator::forward::{BACKLOGS_AT_ONCE, Encoding, Target};
 use m3_formats::remote_write::forward::{
-    append_begun, append_deltas, append_floats, append_histograms, compress, split,
+    append_deltas, append_floats, append_histograms, append_with_start, compress, split,
     without_histograms,
 };
 use m3_io::background::FailureLog;
@@ -23,7 +23,7 @@ use std::time::Duration;
 const REMOTE_WRITE: Encoding = Encoding {
     append_floats,
     append_histograms,
-    append_begun,
+    append_with_start,
     append_deltas,
     without_histograms,
     compress,

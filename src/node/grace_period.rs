@@ -43,7 +43,7 @@ pub(super) async fn run_grace_periods(core: &Core, control_plane: &ControlPlane)
             // its grace period need not be longer than its retention.
             let most = if is_for_inputs { store.options().retention.0 } else { i64::MAX };
             let limit_ns = store.kept_from(time::wall_ns());
-            let free_before_ns = control_plane.note_limit(store.id(), limit_ns, most);
+            let free_before_ns = control_plane.note_hidden_before(store.id(), limit_ns, most);
             store.extent().set_free_before(free_before_ns);
         }
 

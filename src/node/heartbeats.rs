@@ -175,7 +175,7 @@ impl Heartbeats {
         // Heartbeats tell replicas of each other's uploads to the bucket, so they must be at least
         // as frequent as the planning of uploads.
         let bucket = self.core.shared.settings.bucket.as_ref();
-        let longest = bucket.map_or(HEARTBEAT_EVERY, |bucket| bucket.timing.look_every);
+        let longest = bucket.map_or(HEARTBEAT_EVERY, |bucket| bucket.timing.check_every);
 
         let mut is_urgent = false;
         for node in nodes.keys().filter(|node| **node != others.me) {

@@ -101,7 +101,7 @@ fn rounded(mut response: Value) -> Value {
 
 fn configure(settings: &mut Settings, rng: &mut Rng) {
     settings.tick_every = Duration::from_secs(1);
-    settings.flush.look_every = Duration::from_secs(10);
+    settings.flush.check_every = Duration::from_secs(10);
     settings.flush.log_bytes_max = 32 << 10;
 
     let config = &mut settings.config;

@@ -86,7 +86,7 @@ fn work_of(cores: usize) -> Work {
         let settings = session.settings_mut();
         settings.segment_bytes = 1 << 20;
         settings.flush.log_bytes_max = 1 << 40;
-        settings.flush.look_every = Duration::from_secs(1);
+        settings.flush.check_every = Duration::from_secs(1);
         settings.tick_every = Duration::from_secs(1);
         settings.config.scrub_every = Duration::from_secs(3600);
         let world = Rc::clone(session.world());
@@ -189,7 +189,7 @@ fn a_query_skips_the_cores_that_have_none_of_its_series() {
     Session::with(0, |session| {
         let flush = &mut session.settings_mut().flush;
         flush.log_bytes_max = 1;
-        flush.look_every = Duration::from_millis(500);
+        flush.check_every = Duration::from_millis(500);
         session.run(CORES, |mut client| async move {
             write_pods(&mut client, 0..PODS, m3_sim::now_ms()).await;
             time::sleep(Duration::from_secs(2)).await;

@@ -17,7 +17,7 @@ fn flushes_in(rounds: i64, series_per_log: u64, every_ms: i64, churns: bool) -> 
         let options = &mut session.settings_mut().flush;
         options.log_bytes_max = 8 << 10;
         options.series_per_log = series_per_log;
-        options.look_every = Duration::from_millis(10);
+        options.check_every = Duration::from_millis(10);
 
         let flushes = Rc::clone(&flushes);
         session.run(1, |mut client| async move {

@@ -30,7 +30,7 @@ fn run<F: Future<Output = ()> + 'static>(script: impl FnOnce(Rc<World>) -> F) {
         settings.config.aggregator_listen = Some(([127, 0, 0, 1], 6001).into());
         settings.config.probes_listen = Some(([127, 0, 0, 1], 9002).into());
         settings.config.scrub_every = Duration::from_secs(3600);
-        settings.flush.look_every = SECOND;
+        settings.flush.check_every = SECOND;
         settings.tick_every = SECOND;
 
         let script = script(Rc::clone(session.world()));

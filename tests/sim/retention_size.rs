@@ -27,7 +27,7 @@ fn with_session(seed: u64, inside: impl FnOnce(&mut Session)) {
         let settings = session.settings_mut();
         settings.segment_bytes = 16 << 10;
         settings.flush.log_bytes_max = 1;
-        settings.flush.look_every = Duration::from_secs(1);
+        settings.flush.check_every = Duration::from_secs(1);
         settings.flush.files_per_block_max = 8;
         settings.flush.tombstones_max = 32;
         settings.config.scrub_every = Duration::ZERO;

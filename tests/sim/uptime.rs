@@ -30,7 +30,7 @@ fn a_scrub_of_half_an_hour_ends_although_the_node_is_killed_every_six_minutes() 
             settings.config.scrub_every = 30 * MINUTE;
             settings.config.free_after = free_after;
             settings.tick_every = Duration::from_secs(10);
-            settings.flush.look_every = Duration::from_secs(10);
+            settings.flush.check_every = Duration::from_secs(10);
             settings.flush.log_bytes_max = 1;
 
             session.run(1, |mut client| async move {

@@ -206,7 +206,7 @@ impl HttpHandler {
     async fn reserve(&self, bytes: u64) -> Result<MemoryReservation, ApiError> {
         let budget = self.calls.core.shared.storage.memory.budget();
         let mut reservation = budget.empty_reservation();
-        if reservation.extend_soon(bytes).await {
+        if reservation.extend_or_wait(bytes).await {
             return Ok(reservation);
         }
         Err(ApiError::no_memory("the import is rejected for now", budget))

@@ -38,7 +38,7 @@ fn store(criterion: &mut Criterion) {
     let mut begun = Samples::with_capacity(count);
     for sample in samples.as_slice() {
         begun.push(*sample);
-        begun.note_details(Details::begun(NOW_MS - 1_000_000));
+        begun.note_details(Details::with_start(NOW_MS - 1_000_000));
     }
 
     let to = Destination::new(NamespaceId(0), Origin::Client);

@@ -17,7 +17,7 @@ const HOUR_S: u64 = 3600;
 fn planner() -> Planner {
     let hour = Duration::from_secs(HOUR_S);
     Planner::new(Timing {
-        look_every: Duration::from_secs(2),
+        check_every: Duration::from_secs(2),
         settle: Duration::from_secs(5),
         takeover: hour,
         retry_after: Duration::from_secs(20),

@@ -34,7 +34,7 @@ enum Effect {
 
 const NO_CONSOLES: Meaning = Meaning::Idle("there are no console templates");
 const TUNING: Meaning = Meaning::Idle(NO_TSDB);
-const TUNING_SWITCH: Meaning = idle_switch(NO_TSDB);
+const TUNING_SWITCH: Meaning = ignored_switch(NO_TSDB);
 const ENDPOINTS: Meaning = Meaning::Switch(
     Effect::Same,
     Effect::Problem("these endpoints are always on: restrict them with --web.config.file"),
@@ -48,7 +48,7 @@ const ALL_ORIGINS: Effect = Effect::Problem(
 const MEMORY: &str = "see memory.limit";
 const FIXED_QUEUE: &str = "the queue of alerts has fixed limits";
 
-const fn idle_switch(why: &'static str) -> Meaning {
+const fn ignored_switch(why: &'static str) -> Meaning {
     Meaning::Switch(Effect::Warning(why), Effect::Warning(why))
 }
 
@@ -61,7 +61,7 @@ const FLAGS: &[(&str, Meaning)] = {
     const RELOADS: &str = "changes take effect within seconds";
     &[
         ("agent", Switch(AGENT, Same)),
-        ("alertmanager.drain-notification-queue-on-shutdown", idle_switch(FIXED_QUEUE)),
+        ("alertmanager.drain-notification-queue-on-shutdown", ignored_switch(FIXED_QUEUE)),
         ("alertmanager.notification-batch-size", Idle(FIXED_QUEUE)),
         ("alertmanager.notification-queue-capacity", Idle(FIXED_QUEUE)),
         ("alertmanager.timeout", Idle("set timeout in alerting.alertmanagers")),

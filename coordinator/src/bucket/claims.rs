@@ -136,7 +136,7 @@ impl BucketManager {
             let failure =
                 Box::pin(self.do_what_is_due()).await.err().map(|error| error.to_string());
             let pause = match &failure {
-                None => self.timing.look_every,
+                None => self.timing.check_every,
                 Some(_) if self.is_verified.get() => self.timing.retry_after,
                 Some(_) => self.timing.retry_after / STARTING_FACTOR,
             };

@@ -52,8 +52,9 @@ impl BucketManager {
         let _purging = self.purging.acquire(1).await;
         let mut corrupt = BTreeSet::new();
         for namespace in self.namespaces() {
-            corrupt
-                .extend(self.look_at(namespace).await?.into_iter().flat_map(|of| of.corrupt_stubs));
+            corrupt.extend(
+                self.refresh_listing(namespace).await?.into_iter().flat_map(|of| of.corrupt_stubs),
+            );
         }
         if corrupt.is_empty() {
             return Err(BucketError::NotMissing(id));

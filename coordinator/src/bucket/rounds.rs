@@ -101,7 +101,7 @@ impl BucketManager {
     /// Lists the files of a namespace, and updates the status and the objects offered to peers.
     /// This runs after every round, so a new object is offered before its samples are removed from
     /// any local file.
-    pub(super) async fn look_at(
+    pub(super) async fn refresh_listing(
         &self,
         namespace: NamespaceId,
     ) -> Result<Option<Listing>, BucketError> {
@@ -165,7 +165,7 @@ impl BucketManager {
         let done = Box::pin(run).await;
 
         self.port.call_all(|back| CoreTask::Pin(None, back).into()).await?;
-        self.look_at(namespace).await?;
+        self.refresh_listing(namespace).await?;
         done
     }
 

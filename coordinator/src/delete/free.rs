@@ -82,7 +82,7 @@ impl Deleter {
     pub async fn rewrite_freed_always(&self) {
         let mut logged = None;
         loop {
-            time::sleep(self.node.flusher.look_every() * LOOKS_OF_FLUSHES).await;
+            time::sleep(self.node.flusher.check_every() * LOOKS_OF_FLUSHES).await;
             for (namespace, _) in self.node.catalog().storage() {
                 if let Err(error) = self.rewrite_freed(namespace).await
                     && logged.replace(error.clone()).as_ref() != Some(&error)

@@ -27,7 +27,7 @@ pub struct Encoding {
     pub append_histograms: fn(&mut Vec<u8>, &[u8], &[(i64, Histogram)]),
     /// Appends a series with one sample: its label bytes, its time and start timestamp, and its
     /// float or histogram.
-    pub append_begun: fn(&mut Vec<u8>, &[u8], (i64, i64), (f64, Option<&Histogram>)),
+    pub append_with_start: fn(&mut Vec<u8>, &[u8], (i64, i64), (f64, Option<&Histogram>)),
     /// Appends a series of one sum of deltas with its time, and the points that it is the sum of.
     pub append_deltas: fn(&mut Vec<u8>, &[u8], (i64, f64, Option<&Histogram>), &[DeltaPoint]),
     /// Removes the native histograms from a body. Returns the new body and its number of floats.
@@ -158,7 +158,7 @@ impl SeriesSink for Batch {
                 if points.is_empty() {
                     let start = starts.binary_search_by_key(&ms, |(ms, _)| *ms);
                     let times = (ms, start.map_or(0, |at| starts[at].1));
-                    let append = self.encoding.append_begun;
+                    let append = self.encoding.append_with_start;
                     append(&mut self.message, labels, times, (value, content));
                 } else {
                     let until = |ms: i64| points.partition_point(|one| one.time.to_ms() <= ms);

@@ -5,7 +5,7 @@ use crate::message::Message;
 use crate::message::replica::ReplicaMessage;
 use crate::rpc::{JournalCursor, JournalDigest, ReadDigest, Recipient};
 use m3_dbnode::replica::Period;
-use m3_io::{CoreId, all_settled, oneshot};
+use m3_io::{CoreId, all_arrived, oneshot};
 
 impl Replica {
     /// This core's cursors in the journals of a node; `None` if it lacks one.
@@ -52,7 +52,7 @@ impl Replica {
             replies.push(pending);
         }
 
-        all_settled(&replies).await;
+        all_arrived(&replies).await;
         let mut batches = Vec::with_capacity(replies.len());
         for reply in replies {
             batches.push(reply.await.ok()??);

@@ -31,7 +31,7 @@ const SLICE_BYTES: u64 = 8 << 20;
 const SLICES_MAX: u64 = 4095;
 /// Samples younger than this may still be on their way to some replicas, so replicas are expected
 /// to differ in them.
-pub(super) const CACHEABLE_AFTER: Span = Span::from_s(60);
+pub(super) const IN_FLIGHT_FOR: Span = Span::from_s(60);
 
 /// Which of a peer's data a pull covers: only what queries see, or also what retention hides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl Replica {
         // recent samples are copied even if the bucket is down.
         let adopted = self.adopt_objects(from, backlog, blocks).await;
 
-        let settled_ns = self.node.now_ns().saturating_sub(CACHEABLE_AFTER.0);
+        let settled_ns = self.node.now_ns().saturating_sub(IN_FLIGHT_FOR.0);
         let received = match backlog.is_everything {
             true => self.received_blocks(from).await?,
             false => BTreeSet::new(),

@@ -6,7 +6,7 @@
 //! the time that took.
 
 use super::Replica;
-use super::pull::{Blocks, CACHEABLE_AFTER};
+use super::pull::{Blocks, IN_FLIGHT_FOR};
 use crate::cluster::peers::{Backlog, PeerCore};
 use crate::message::replica::ReplicaError;
 use crate::rpc::ListBlocks;
@@ -101,7 +101,7 @@ impl Replica {
 
     async fn sweep_with(&self, peer: &PeerCore, sweep: &mut Sweep) -> Result<(), ReplicaError> {
         self.cluster.take_deletions(&peer.node.id).await?;
-        let settled_ns = self.node.now_ns().saturating_sub(CACHEABLE_AFTER.0);
+        let settled_ns = self.node.now_ns().saturating_sub(IN_FLIGHT_FOR.0);
 
         // A separate task adopts objects. With an empty backlog, this call only asks whether the
         // peer has all of this node's objects.
@@ -123,7 +123,7 @@ impl Replica {
 
             // Skip the oldest block, since each replica applies the retention to it by its own
             // clock.
-            let kept_ns = self.node.kept_from(block.namespace).saturating_add(CACHEABLE_AFTER.0);
+            let kept_ns = self.node.kept_from(block.namespace).saturating_add(IN_FLIGHT_FOR.0);
             if block.first_ns < kept_ns || (period != block && sweep.open_took.is_none()) {
                 continue;
             }

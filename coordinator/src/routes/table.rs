@@ -1,5 +1,5 @@
 //! A route table: the series that the cores of a node have routed, with their ordinals on each
-//! replica. All cores read the table and add to it, without locks (decision 0058).
+//! replica. All cores read the table and add to it, without locks (decision 0011).
 //!
 //! Clients send their series in the same order each time. So every entry remembers which entry
 //! followed it last time, and a lookup tries that one first. Only if its key differs is the hash

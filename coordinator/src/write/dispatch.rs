@@ -14,7 +14,7 @@ use crate::rpc::{self, Cause, CoreShare, NodeWrite, NodeWriteAcks, WriteHeader};
 use m3_cluster::topology::{Acks, Verdict, WriteLevel};
 use m3_dbnode::request::{Destination, Origin, WriteJob, WriteResponse};
 use m3_dbnode::wire::StoreSamples;
-use m3_io::{Either, Gate, all_settled, oneshot, race, spawn, spawn_join, time};
+use m3_io::{Either, Gate, all_arrived, oneshot, race, spawn, spawn_join, time};
 use m3_metric::Sample;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -234,7 +234,7 @@ impl Writer {
         }
 
         if total.panicked.is_none() && pending.len() > 1 {
-            all_settled(pending.iter().map(|(_, _, response)| response)).await;
+            all_arrived(pending.iter().map(|(_, _, response)| response)).await;
         }
 
         for (slot, unresolved, response) in pending {

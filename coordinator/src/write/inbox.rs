@@ -4,7 +4,7 @@
 //! If each share woke its core and began a sync, one write would cost a wakeup and a sync on every
 //! core. So on a node with more than two cores, a core sleeps briefly after a sync, until the
 //! clients that it has just served are likely to have sent again. It then stores their shares with
-//! one sync (decision 0057).
+//! one sync (decision 0004).
 //!
 //! Invariant: a share that arrives at an idle core does not wait, unless the node has deferred its
 //! write ([`crate::sync_pacer`]).
@@ -15,7 +15,7 @@ use crate::rpc::{CoreShare, WriteAck, WriteHeader};
 use m3_dbnode::request::{WriteJob, WriteResponse};
 use m3_dbnode::wire::StoreSamples;
 use m3_io::time::{self, Monotonic};
-use m3_io::{CoreId, Gone, ReplyTo, all_settled, oneshot, spawn, spawn_join};
+use m3_io::{CoreId, Gone, ReplyTo, all_arrived, oneshot, spawn, spawn_join};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -201,7 +201,7 @@ impl Writer {
         }
 
         drop(sender);
-        all_settled(&replies).await;
+        all_arrived(&replies).await;
         let mut acks = Vec::with_capacity(replies.len());
         for reply in replies {
             acks.push(reply.await?);

@@ -88,7 +88,7 @@ impl DbNode {
                     - objects.stats().cache_bytes.cast_signed();
                 objects.fit_cache(allowed.min(spare / cores)).await;
             }
-            time::tick(objects.setup.timing.look_every).await;
+            time::tick(objects.setup.timing.check_every).await;
         }
     }
 

@@ -78,7 +78,7 @@ impl Compactor {
     #[boxed]
     pub async fn run(&self) {
         loop {
-            time::tick(self.flusher.look_every() * CHECK_INTERVAL_FACTOR).await;
+            time::tick(self.flusher.check_every() * CHECK_INTERVAL_FACTOR).await;
             for namespace in self.state.namespaces() {
                 self.filter_open_files(namespace).await;
                 self.purge_expiring_period(namespace).await;

@@ -474,7 +474,7 @@ impl Deleter {
         let core = self.state.core;
         let shards = self.state.shared.shards;
         let ours = entries.iter().filter_map(|entry| BlockName::parse(&entry.name));
-        let mut ours = ours.filter(|name| name.part.is_kept_by(core, shards));
+        let mut ours = ours.filter(|name| name.part.is_owned_by(core, shards));
         Ok(ours.all(|name| store.volumes().all().any(|known| *known == name)))
     }
 

@@ -65,7 +65,7 @@ pub struct FlushOptions {
     /// The upper bound on the grown trigger size, derived from the memory limit.
     pub grown_log_bytes_max: u64,
     /// How often the core checks whether a flush is due.
-    pub look_every: Duration,
+    pub check_every: Duration,
     /// Number of files at which a block is compacted even though it still receives samples.
     pub files_per_block_max: usize,
     /// The longest period into which old blocks are merged on the disk; zero for none.
@@ -252,8 +252,8 @@ impl FlushManager {
 
     /// How often a core looks for work in the background.
     #[must_use]
-    pub const fn look_every(&self) -> Duration {
-        self.options.look_every
+    pub const fn check_every(&self) -> Duration {
+        self.options.check_every
     }
 
     /// The number of tombstones in a namespace at which deleted samples are purged from disk.
@@ -300,7 +300,7 @@ impl FlushManager {
         loop {
             let bytes = self.state.log.stats().bytes;
             self.is_idle.set(logged_bytes.replace(bytes) == Some(bytes) && !self.is_needed_soon());
-            race(self.next_look(self.options.look_every), self.hurry.notified()).await;
+            race(self.next_check(self.options.check_every), self.hurry.notified()).await;
 
             // First free the samples of the last flush (below). That is cheaper than an eviction
             // attempt, and may be enough.
@@ -346,7 +346,7 @@ impl FlushManager {
 
     /// Sleeps until the next run of a periodic check with the interval `every`. An idle core uses a
     /// longer interval, since each check wakes the core.
-    pub(super) async fn next_look(&self, every: Duration) {
+    pub(super) async fn next_check(&self, every: Duration) {
         time::tick(if self.is_idle.get() { every * IDLE_INTERVAL_FACTOR } else { every }).await;
     }
 

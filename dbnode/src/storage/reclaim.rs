@@ -14,7 +14,7 @@ mod schedule;
 use super::evict::{Evicted, Threshold};
 use super::flush::FlushManager;
 use crate::memory::NoMemory;
-use m3_io::budget::{LOOK_EVERY, MemoryReservation, Share, WAIT_MAX};
+use m3_io::budget::{CHECK_EVERY, MemoryReservation, Share, WAIT_MAX};
 use m3_io::time::{self, Monotonic};
 use m3_metric::{NamespaceId, Sample};
 use m3_shard::commitlog::LogFailed;
@@ -117,7 +117,7 @@ impl FlushManager {
         let memory = &self.state.shared.memory;
         self.update_pending_release();
         while self.reclaimer.holds_writes.get() && time::now() < until {
-            time::sleep(LOOK_EVERY).await;
+            time::sleep(CHECK_EVERY).await;
         }
         while memory.is_short() && !self.awaits_writes() && memory.budget().wait(until).await {}
     }
@@ -138,7 +138,7 @@ impl FlushManager {
                 return failed_at.set(Some(time::now()));
             }
             memory.note_shortage();
-            time::sleep(LOOK_EVERY).await;
+            time::sleep(CHECK_EVERY).await;
         }
     }
 

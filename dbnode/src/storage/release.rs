@@ -9,7 +9,7 @@ use m3_io::{boxed, run_blocking, spawn, time};
 use std::time::Duration;
 
 /// How often a core checks whether memory is scarce.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// While memory is scarce, a core closes its block files at most this often, since queries have to
 /// open them again.
 const CLOSE_EVERY: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ impl DbNode {
         let mut used_then = memory.budget().used();
 
         loop {
-            self.flusher.next_look(LOOK_EVERY).await;
+            self.flusher.next_check(CHECK_EVERY).await;
             if time::now().since(released_at) >= RELEASE_EVERY {
                 released_at = time::now();
                 let used = memory.budget().used();

@@ -76,7 +76,7 @@ impl Scrubber {
             let files = store.volumes().list();
             files.iter().map(|file| (store.id(), file.name, file.bytes)).collect::<Vec<_>>()
         });
-        all.filter(|(_, name, _)| name.part.is_kept_by(core, shards)).collect()
+        all.filter(|(_, name, _)| name.part.is_owned_by(core, shards)).collect()
     }
 
     /// Scrubs all local files and stubs that overlap `period` now. Call it when corruption was

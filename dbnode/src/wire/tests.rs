@@ -614,7 +614,7 @@ fn messages_never_change() {
         samples.push(Sample { series, timestamp, value_bits });
     }
 
-    samples.note_details(Details::begun(77));
+    samples.note_details(Details::with_start(77));
     let to = Destination::new(NamespaceId(3), Origin::Direct);
     let store = StoreSamples { to, samples, buffer: Arc::new(buffer) };
     let points = vec![(15_000, 1.0), (30_000, 1.0), (45_000, 2.5)];

@@ -90,7 +90,7 @@ impl Core {
             log_bytes_max: u64::MAX,
             series_per_log: u64::MAX,
             grown_log_bytes_max: u64::MAX,
-            look_every: Duration::from_millis(10),
+            check_every: Duration::from_millis(10),
             files_per_block_max: 8,
             period_max: m3_shard::periods::PERIOD_MAX,
             tombstones_max: 8,

@@ -278,7 +278,7 @@ fn rows(random: &mut Random) -> Vec<Row> {
                     ts_ns: ms * 1_000_000 + late_ns,
                     bits,
                     histogram: is_histogram.then_some(count),
-                    details: Details::begun(if number % 2 == 0 { begun_ms } else { 0 }),
+                    details: Details::with_start(if number % 2 == 0 { begun_ms } else { 0 }),
                 });
 
                 let is_twice = late_ns > 0 && late_ns < 999_999 && random.below(2) == 0;

@@ -103,7 +103,7 @@ impl<H: Handler> ServerState<H> {
         let begun = time::now();
         let has_memory = whole <= SMALL_BODY_BYTES
             || reservation.extend(whole as u64)
-            || write_format(request).is_some() && reservation.extend_soon(whole as u64).await;
+            || write_format(request).is_some() && reservation.extend_or_wait(whole as u64).await;
         if !has_memory {
             return Err(response::no_memory(request, "body", body.len(), &self.budget));
         }

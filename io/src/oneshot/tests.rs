@@ -67,7 +67,7 @@ fn only_the_last_of_several_replies_wakes_the_task() {
         });
 
         let mut polls = 0;
-        let mut settled = Box::pin(all_settled(&replies));
+        let mut settled = Box::pin(all_arrived(&replies));
         let counted = std::future::poll_fn(|cx| {
             polls += 1;
             settled.as_mut().poll(cx)

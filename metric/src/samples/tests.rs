@@ -18,7 +18,7 @@ fn mixed() -> Samples {
         } else {
             samples.push(sample(number));
         }
-        samples.note_details(Details::begun(i64::from(number % 5 == 0)));
+        samples.note_details(Details::with_start(i64::from(number % 5 == 0)));
     }
 
     samples

@@ -303,7 +303,7 @@ impl<'a> LineReader<'a> {
         let stop = memchr::memchr2(b' ', b'\\', text.as_bytes()).map(|at| text.split_at(at));
         let plain = stop.filter(|(_, after)| after.starts_with(' '));
         if let Some((tags, after)) = plain {
-            sink.set_sent(Spelling::Influx, &[], tags.as_bytes());
+            sink.set_common_bytes(Spelling::Influx, &[], tags.as_bytes());
             if !sink.needs_labels() {
                 return Ok(after);
             }
@@ -311,7 +311,7 @@ impl<'a> LineReader<'a> {
 
         let rest = self.all_tags(text)?;
         if plain.is_none() {
-            sink.set_sent(Spelling::Canonical, &[], self.tags.as_bytes());
+            sink.set_common_bytes(Spelling::Canonical, &[], self.tags.as_bytes());
         }
         Ok(rest)
     }

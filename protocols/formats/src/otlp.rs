@@ -578,7 +578,7 @@ impl Export<'_> {
             false if self.options.keeps_starts => (start_ms, Span(0)),
             false => (0, Span(0)),
         };
-        self.sink.set_details(Details::begun(stored_start_ms));
+        self.sink.set_details(Details::with_start(stored_start_ms));
         Ok(PointTime { time: time + offset, is_stale: flags & 1 == 1 })
     }
 
@@ -622,7 +622,7 @@ impl Export<'_> {
             return Ok(());
         }
 
-        self.sink.set_sent(Spelling::Canonical, &[], self.labels.as_bytes());
+        self.sink.set_common_bytes(Spelling::Canonical, &[], self.labels.as_bytes());
         self.sink.set_details(Details::NONE);
         self.read.points.end(self.sink.mark().samples());
 

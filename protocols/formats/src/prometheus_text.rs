@@ -123,7 +123,7 @@ impl Parser {
         } else {
             guess_series(line)
         };
-        sink.set_sent(Spelling::Text, &[], series.as_bytes());
+        sink.set_common_bytes(Spelling::Text, &[], series.as_bytes());
         skip_blanks(&mut rest);
 
         let value = take_while(&mut rest, is_word_byte);

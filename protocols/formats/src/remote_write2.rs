@@ -295,7 +295,7 @@ impl Walk<'_, '_> {
     /// Records the start timestamp of the last sample, if it is known and wanted.
     fn note_start(&mut self, start_ms: i64) {
         if self.keeps_starts && start_ms > 0 {
-            self.batch.samples.note_details(Details::begun(start_ms));
+            self.batch.samples.note_details(Details::with_start(start_ms));
         }
     }
 

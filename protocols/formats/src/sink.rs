@@ -122,7 +122,7 @@ impl<'a> Sink<'a> {
 
     /// Declares that the request's `bytes`, together with `context`, determine the common labels of
     /// the following samples, and fingerprints them. Call this whenever the common labels change.
-    pub(crate) fn set_sent(&mut self, spelling: Spelling, context: &[u8], bytes: &[u8]) {
+    pub(crate) fn set_common_bytes(&mut self, spelling: Spelling, context: &[u8], bytes: &[u8]) {
         if let Naming::Both(key) | Naming::Names(key) = self.naming {
             self.sent = NamePart::common(key, spelling, context, bytes);
         }

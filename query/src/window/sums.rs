@@ -14,7 +14,7 @@ use m3_metric::sums::{LANES, exact_sum, finite_sum};
 const SHARE_MIN: f64 = 1e-8;
 /// Additions after which a pair is renormalized. In between, no addition has to wait for the
 /// rounding error of the previous one.
-const LOOSE: usize = 16;
+const RENORMALIZED_EVERY: usize = 16;
 
 /// The prefix sums of a series.
 #[derive(Debug, Default)]
@@ -38,7 +38,9 @@ impl Sums {
         self.before.clear();
         self.before.resize(values.len() + 1, (0.0, 0.0));
 
-        for (sums, values) in self.before[1..].chunks_mut(LOOSE).zip(values.chunks(LOOSE)) {
+        for (sums, values) in
+            self.before[1..].chunks_mut(RENORMALIZED_EVERY).zip(values.chunks(RENORMALIZED_EVERY))
+        {
             for (to, value) in sums.iter_mut().zip(values) {
                 let (next, lost) = exact_sum(sum, *value);
                 sum = next;

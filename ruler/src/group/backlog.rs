@@ -58,12 +58,12 @@ impl OwnSeries {
             own.has_former_targets = true;
         }
 
-        if targets.values().any(|target| target.may_rename) {
+        if targets.values().any(|target| target.may_change_identity) {
             let before_ms = (now_ms - outage.start).max(1);
             let expr = format!("max by (job, instance) (timestamp(up offset {before_ms}ms))");
             for last in reader.vector(&expr, now_ms).await.unwrap_or_default() {
                 let key = key_of(&last.labels);
-                if own.keys.contains(&key) && targets[&key].may_rename {
+                if own.keys.contains(&key) && targets[&key].may_change_identity {
                     own.renamed_times.insert(last.value.to_bits());
                 }
             }

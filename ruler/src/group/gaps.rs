@@ -383,7 +383,8 @@ impl<'a, B: Backend> Gaps<'a, B> {
             self.backend.pause().await;
             let found = some.iter().find(|target| {
                 let value = |matcher: &Matcher| target.labels.get(&matcher.name);
-                target.may_rename || matchers.iter().all(|one| patterns.may_accept(one, value(one)))
+                target.may_change_identity
+                    || matchers.iter().all(|one| patterns.may_accept(one, value(one)))
             });
 
             if let Some(target) = found {
@@ -515,7 +516,7 @@ impl<'a, B: Backend> Gaps<'a, B> {
 impl Lacking<'_> {
     fn add(&mut self, key: u64, target: &Target, doubt: Doubt, age_ms: i64) {
         self.by_key.insert(key, doubt);
-        if target.may_rename {
+        if target.may_change_identity {
             self.of_renaming = self.of_renaming.max(doubt);
             let of_job = self.of_renaming_job.entry(job_key(&target.labels)).or_default();
             *of_job = doubt.max(*of_job);
@@ -523,7 +524,7 @@ impl Lacking<'_> {
 
         if doubt == Doubt::Unscraped {
             self.age_ms_max = self.age_ms_max.max(age_ms);
-            if target.may_rename && self.renaming_age_ms_min.is_none_or(|ms| age_ms < ms) {
+            if target.may_change_identity && self.renaming_age_ms_min.is_none_or(|ms| age_ms < ms) {
                 self.renaming_age_ms_min = Some(age_ms);
             }
         }

@@ -38,7 +38,7 @@ struct World {
     dropped_label: Option<&'static str>,
     scraping: Option<Scraping>,
     imported_since_ms: Cell<Option<i64>>,
-    replaced_until_ms: Option<i64>,
+    prometheus_stopped_ms: Option<i64>,
     /// A log of the calls: `q` for each query, `w` for each write, and `n` for each notification.
     calls: RefCell<String>,
     /// The size of each batch of queries that ran together.
@@ -130,8 +130,8 @@ impl Backend for World {
         self.imported_since_ms.get()
     }
 
-    fn replaced_until_ms(&self) -> Option<i64> {
-        self.replaced_until_ms
+    fn prometheus_stopped_ms(&self) -> Option<i64> {
+        self.prometheus_stopped_ms
     }
 
     fn now_ms(&self) -> i64 {

@@ -213,7 +213,7 @@ impl<'a, B: Backend> Turn<'a, B> {
         let lookback_ms = self.group.settings.lookback_ms;
         let all = || sources(self.group, &rule.compiled, sample_ms, &self.backend.rules());
 
-        if let Some(stopped_ms) = self.backend.replaced_until_ms() {
+        if let Some(stopped_ms) = self.backend.prometheus_stopped_ms() {
             let replaced_ms = stopped_ms - self.group.prometheus_offset_ms;
 
             // Prometheus has already evaluated this query time, so the rule waits. If Prometheus'
@@ -221,7 +221,7 @@ impl<'a, B: Backend> Turn<'a, B> {
             // the rule must not wait for that long.
             if (sample_ms + 1..=self.time_ms + self.group.grid.interval_ms()).contains(&replaced_ms)
             {
-                return Some(RuleError::Replaced);
+                return Some(RuleError::EvaluatedByPrometheus);
             }
 
             // Groups are evaluated at other times here than in Prometheus. For a recording rule

@@ -1,6 +1,6 @@
 //! A [`Client`] for the blocking threads of a backup or restore, which share it.
 
-use super::exchange::Patience;
+use super::exchange::RetryPolicy;
 use super::{Client, Listed, Multipart};
 use crate::Env;
 use crate::bucket::Bucket;
@@ -26,7 +26,7 @@ impl BlockingClient {
         let shared = Arc::clone(&bucket);
         let create = move || {
             let client = Client::new(shared, 1)?;
-            Ok::<_, RequestError>(Client { patience: Patience::BACKUP, ..client })
+            Ok::<_, RequestError>(Client { patience: RetryPolicy::BACKUP, ..client })
         };
         Ok(Self { bucket, runner: Runner::start("m3-s3", create)? })
     }

@@ -30,7 +30,7 @@ const HASHED_ON_CORE_MAX: usize = 64 << 10;
 
 /// The retries and timeouts of a request.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Patience {
+pub(super) struct RetryPolicy {
     pub(super) retries: u32,
     /// How long to wait for the next bytes from the storage.
     pub(super) silence_max: Duration,
@@ -40,7 +40,7 @@ pub(super) struct Patience {
     deadline: Option<Monotonic>,
 }
 
-impl Patience {
+impl RetryPolicy {
     /// Short, so that a query fails well before its usual timeout, with the storage's error.
     pub(super) const QUERY: Self = Self::new(2, Duration::from_secs(4));
     /// Few retries, since failed background work is repeated as a whole later.
@@ -83,7 +83,7 @@ impl Client {
 
     pub(super) async fn send_with<T>(
         &self,
-        patience: Patience,
+        patience: RetryPolicy,
         request: &Request<'_>,
         mut read: impl FnMut(Response) -> Result<T, Failure>,
     ) -> Result<T, RequestError> {
@@ -99,7 +99,7 @@ impl Client {
     /// Makes `attempt`s at a request until one succeeds or another would be futile.
     pub(super) async fn with_retries<T>(
         &self,
-        patience: Patience,
+        patience: RetryPolicy,
         request: &Request<'_>,
         mut attempt: impl AsyncFnMut(Signing<'_>) -> Result<T, Failure>,
     ) -> Result<T, RequestError> {
@@ -240,7 +240,7 @@ impl Client {
         &self,
         request: &Request<'_>,
         signing: Signing<'_>,
-        Patience { silence_max, .. }: Patience,
+        RetryPolicy { silence_max, .. }: RetryPolicy,
     ) -> Result<Response, Failure> {
         let range = request.range.as_ref().map(|of| format!("bytes={}-{}", of.start, of.end - 1));
         let begun = time::now();

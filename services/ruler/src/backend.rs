@@ -504,7 +504,7 @@ impl Backend for GroupBackend<'_> {
         self.env.core.shared.import.complete_since_ms()
     }
 
-    fn replaced_until_ms(&self) -> Option<i64> {
+    fn prometheus_stopped_ms(&self) -> Option<i64> {
         self.env.core.shared.import.begun_ms.get().copied()
     }
 

@@ -100,7 +100,7 @@ impl Manager {
                 serde_json::to_vec(&reached).map_err(RpcError::handler)?
             }
             PeerRequest::Relieve => {
-                self.relieved_at.set(Some(time::now()));
+                self.told_to_stop_at.set(Some(time::now()));
                 Vec::new()
             }
             PeerRequest::Lags(wanted) => {
@@ -201,7 +201,7 @@ impl Manager {
         }
 
         let is_relieved =
-            self.relieved_at.get().is_some_and(|at| time::now().since(at) < RELIEVED_FOR);
+            self.told_to_stop_at.get().is_some_and(|at| time::now().since(at) < RELIEVED_FOR);
         let is_replaced = own.is_impaired && has_healthy && !candidates.is_empty();
         if !(is_replaced || own.lacks_quorum && is_relieved) {
             candidates.push(self.me().into());

@@ -90,7 +90,7 @@ pub struct Manager {
     /// Whether this node leads groups only if no healthy node can: see [`crate::impairment`].
     pub(crate) is_impaired: Cell<bool>,
     /// When a node with a quorum last told this node that it need not lead any groups.
-    pub(crate) relieved_at: Cell<Option<Monotonic>>,
+    pub(crate) told_to_stop_at: Cell<Option<Monotonic>>,
     pub(crate) discoverer: Discoverer,
     pub(crate) operator_files: RefCell<Arc<OperatorFiles>>,
     /// See [`Assignment::entries`].
@@ -127,7 +127,7 @@ impl Manager {
             downtime_ms: Cell::new(None),
             peers_backlog: Cell::default(),
             is_impaired: Cell::new(false),
-            relieved_at: Cell::new(None),
+            told_to_stop_at: Cell::new(None),
             discoverer,
             operator_files: RefCell::default(),
             entries: RefCell::default(),

@@ -141,10 +141,10 @@ impl Notifier {
         let of_entries = entries.iter().flat_map(|entry| &entry.alert_relabeling);
         let rules = Vec::from_iter(self.relabeling.configs().chain(of_entries));
         let is_filter = |rule: &&RuleConfig| matches!(&*rule.action, "keep" | "drop");
-        let may_rename =
+        let may_change_identity =
             |rule: &&RuleConfig| rule.target_label == ALERT_NAME || rule.target_label.contains('$');
         self.is_rewriting.set(!rules.iter().all(is_filter));
-        self.is_renaming.set(rules.iter().any(may_rename));
+        self.is_renaming.set(rules.iter().any(may_change_identity));
 
         let before = self.entries.replace(Arc::clone(entries));
         let stays = |id: &(usize, Url)| wanted.contains(id) && before[id.0] == entries[id.0];

@@ -2,7 +2,7 @@
 //! the targets that have changed, and at those with the same `job` and `instance`.
 
 use crate::handover::find_twins;
-use crate::jobs::{History, may_rename};
+use crate::jobs::{History, may_change_identity};
 use m3_ruler::hash_tree::HashTree;
 use m3_ruler::scraped::{self, key_of};
 use m3_state::scrape::Target;
@@ -73,7 +73,7 @@ impl AllTargets {
                 timeout_ms: target.timeout.as_millis() as i64,
                 since_ms,
                 previous_interval_ms,
-                may_rename: relabels_writes || may_rename(&target.pool.job),
+                may_change_identity: relabels_writes || may_change_identity(&target.pool.job),
                 may_lack_up: relabels_writes,
             }
         });

@@ -62,7 +62,7 @@ type Contents = Arc<BTreeMap<PathBuf, Result<Vec<u8>, String>>>;
 
 /// What a discovery is for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Sought {
+pub enum DiscoveryPurpose {
     Targets,
     Alertmanagers,
 }
@@ -81,7 +81,7 @@ pub struct Source {
     /// A unique number. It tells apart two discoveries whose configurations differ only in a
     /// secret.
     pub(crate) number: u64,
-    sought: Sought,
+    sought: DiscoveryPurpose,
     /// `None` until the discovery has succeeded once.
     found: RefCell<Option<Arc<Found>>>,
     /// The number of targets in all groups of `found`.
@@ -94,9 +94,9 @@ pub struct Source {
     /// For Kubernetes, when the objects were last listed in full. `found` has all changes before
     /// this time, even if a watch has silently stopped delivering events.
     pub(crate) listed_at: Cell<Option<Monotonic>>,
-    /// Set when a Kubernetes discovery is asked to list its objects again: see [`Self::doubt`].
-    pub(crate) is_doubted: Cell<bool>,
-    pub(crate) doubted: Notify,
+    /// Set when a Kubernetes discovery is asked to list its objects again: see [`Self::request_relist`].
+    pub(crate) wants_relist: Cell<bool>,
+    pub(crate) relist_requested: Notify,
     stop: Gate,
 }
 
@@ -119,7 +119,12 @@ impl Discoverer {
 
     /// Starts a discovery, which runs until it or the node is stopped. It notifies `changed`
     /// whenever its targets change.
-    pub fn start(&self, config: &Discovery, sought: Sought, changed: &Rc<Notify>) -> Rc<Source> {
+    pub fn start(
+        &self,
+        config: &Discovery,
+        sought: DiscoveryPurpose,
+        changed: &Rc<Notify>,
+    ) -> Rc<Source> {
         self.count.update(|count| count + 1);
         let source = Rc::new(Source {
             config: config.clone(),
@@ -130,8 +135,8 @@ impl Discoverer {
             changed_keys: RefCell::default(),
             current_since: Cell::new(None),
             listed_at: Cell::new(None),
-            is_doubted: Cell::new(false),
-            doubted: Notify::new(),
+            wants_relist: Cell::new(false),
+            relist_requested: Notify::new(),
             stop: Gate::new(),
         });
         if let Discovery::Static(list) = config {
@@ -193,9 +198,9 @@ impl Source {
 
     /// Asks a Kubernetes discovery to list its objects again, because its watch may have missed
     /// changes.
-    pub(crate) fn doubt(&self) {
-        self.is_doubted.set(true);
-        self.doubted.notify_waiters();
+    pub(crate) fn request_relist(&self) {
+        self.wants_relist.set(true);
+        self.relist_requested.notify_waiters();
     }
 
     pub(crate) fn set_current(&self, is_current: bool) {
@@ -225,8 +230,8 @@ impl Source {
 
     pub(crate) fn report(&self, env: &Environment, error: Option<DiscoveryError>) {
         let (topic, words) = match self.sought {
-            Sought::Targets => (Topic::Scraping, "keeps the last targets"),
-            Sought::Alertmanagers => (Topic::Rules, "cannot look up the Alertmanagers"),
+            DiscoveryPurpose::Targets => (Topic::Scraping, "keeps the last targets"),
+            DiscoveryPurpose::Alertmanagers => (Topic::Rules, "cannot look up the Alertmanagers"),
         };
         let name = || match &self.config {
             Discovery::Static(_) => unreachable!("it has no task"),
@@ -284,7 +289,7 @@ impl Source {
 
         // An empty answer is fine for a scrape job. For Alertmanagers it is reported, since alerts
         // would be lost.
-        if is_empty && self.sought == Sought::Alertmanagers {
+        if is_empty && self.sought == DiscoveryPurpose::Alertmanagers {
             return Err(DnsError::NoRecords.into());
         }
         Ok(())

@@ -1,6 +1,6 @@
 //! The current scrape jobs, each with its running discoveries and its targets.
 
-use crate::discovery::{Changes, Discoverer, Sought, Source};
+use crate::discovery::{Changes, Discoverer, DiscoveryPurpose, Source};
 use crate::environment::Environment;
 use crate::job_targets::{self, Difference, Targets, Use};
 use crate::targets::compile;
@@ -56,7 +56,7 @@ impl RunningJob {
             timeout_ms: (DISCOVERED_WITHIN + job.timeout).as_millis() as i64,
             since_ms: self.history.since_ms,
             previous_interval_ms: 0,
-            may_rename: may_rename(job),
+            may_change_identity: may_change_identity(job),
             may_lack_up: false,
         })
     }
@@ -77,7 +77,7 @@ pub(crate) const fn discovery_id(pool: &Pool, discovery: usize) -> u64 {
 }
 
 /// Whether the series of a job may have another `job` or `instance` than their target.
-pub(crate) fn may_rename(job: &Job) -> bool {
+pub(crate) fn may_change_identity(job: &Job) -> bool {
     let changes_them = |rule: &RuleConfig| {
         let target = rule.target_label.as_str();
         rule.action.starts_with("label")
@@ -164,7 +164,8 @@ impl RunningJobs {
             for config in &job.discoveries {
                 let known = sources.iter().find(|source| source.config == *config).cloned();
                 own.push(known.unwrap_or_else(|| {
-                    let source = self.discoverer.start(config, Sought::Targets, &self.changed);
+                    let source =
+                        self.discoverer.start(config, DiscoveryPurpose::Targets, &self.changed);
                     sources.push(Rc::clone(&source));
                     awaited.extend(old.is_some().then(|| Rc::clone(&source)));
                     source

@@ -49,7 +49,7 @@ mod watches;
 mod write;
 
 pub use discovery::kubernetes::check_kubeconfig;
-pub use discovery::{Discoverer, Sought, Source, check_files};
+pub use discovery::{Discoverer, DiscoveryPurpose, Source, check_files};
 pub use environment::Context;
 pub use error::TokenError;
 pub use group::{Found, Group};

@@ -87,7 +87,7 @@ impl Removals {
                 return false;
             }
             if is_watched && time::now().since(confirmed_at) >= CAUGHT_UP_WITHIN {
-                source.doubt();
+                source.request_relist();
             }
             if is_watched || !source.has_been_current_for(CAUGHT_UP_WITHIN) {
                 withheld.insert(*id, Arc::clone(target));

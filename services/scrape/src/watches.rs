@@ -46,7 +46,7 @@ pub(crate) struct Watch {
     /// When the request for the last complete list was sent.
     pub listed_at: Cell<Monotonic>,
     /// Notifying this ends the current watch request, and has all objects listed again.
-    pub doubted: Notify,
+    pub relist_requested: Notify,
     /// Since when the watch's requests have been failing; `None` while they work.
     pub failing_since: Cell<Option<Monotonic>>,
     /// Whether the reported failure is transient, and its text.

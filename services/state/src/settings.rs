@@ -161,7 +161,7 @@ impl Settings {
                 log_bytes_max: config.flush_bytes as u64,
                 series_per_log: 1_000_000,
                 grown_log_bytes_max: log_bytes_max,
-                look_every: Duration::from_millis(100),
+                check_every: Duration::from_millis(100),
                 files_per_block_max: 8,
                 // With a bucket, local blocks are not merged into periods, because the upload
                 // merges them.

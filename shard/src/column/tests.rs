@@ -259,7 +259,7 @@ fn columns_md_says_what_is_written() {
     times::encode(&times, &mut bytes);
     add("times +0 15000 30002 45001", &bytes);
 
-    let begun = m3_metric::Details::begun(1_700_000_000_000);
+    let begun = m3_metric::Details::with_start(1_700_000_000_000);
     add("1 1 1, begun at 1.7e12 ms", &super::details::join(&[0, 2], &[begun; 3]));
     let stamped = m3_metric::Details::stamped(1_700_000_000_000);
     add("1 1 1, stamped 1.7e12 ms", &super::details::join(&[0, 2], &[stamped; 3]));

@@ -493,7 +493,7 @@ fn read_details(mut bytes: &[u8], count: usize) -> Result<Vec<SeriesDetails>, Ba
         last = SeriesDetails {
             series: u32::try_from(series).map_err(|_| BadEntry("series out of range"))?,
             ts_ns: last.ts_ns.wrapping_add(time?),
-            details: Details::begun(last.details.start_ms.wrapping_add(start?)),
+            details: Details::with_start(last.details.start_ms.wrapping_add(start?)),
         };
         all.push(last);
     }

@@ -13,10 +13,10 @@ fn each_sample_has_the_details_that_were_written_last() {
             let first_ns = random.below(60) as i64;
             let last_ns = first_ns + random.below(20) as i64;
             let start_ms = 1_800_000_000_000 + random.below(4) as i64;
-            DetailRun { first_ns, last_ns, details: Details::begun(start_ms) }
+            DetailRun { first_ns, last_ns, details: Details::with_start(start_ms) }
         };
         let runs: Vec<DetailRun> = (0..random.below(6)).map(|_| run(&mut random)).collect();
-        let mut all = vec![Details::begun(7)];
+        let mut all = vec![Details::with_start(7)];
         assign(&runs, &times, &mut all);
 
         let covers = |run: &&DetailRun, ts| run.first_ns <= ts && ts <= run.last_ns;
@@ -36,7 +36,7 @@ fn each_sample_has_the_details_that_were_written_last() {
 #[test]
 fn a_counter_takes_one_run_until_it_resets() {
     let mut starts = DetailRuns::default();
-    let of = Details::begun;
+    let of = Details::with_start;
     let start = |ts_ns, start_ms| SeriesDetails { series: 3, ts_ns, details: of(start_ms) };
     (1..=100).for_each(|ts| starts.note(start(ts, 1)));
     let after_one = starts.memory_bytes();

@@ -99,7 +99,7 @@ fn start_of(labels: &[u8], ms: i64) -> Option<i64> {
 }
 
 fn details_of(labels: &[u8], ms: i64) -> Details {
-    Details::begun(start_of(labels, ms).unwrap_or_default())
+    Details::with_start(start_of(labels, ms).unwrap_or_default())
 }
 
 /// A [`SampleMap`] represents `histogram(number)` by these bits with `number` in the lower half.

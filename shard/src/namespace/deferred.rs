@@ -148,7 +148,7 @@ impl NamespaceStore {
             written.counts.accepted += 1;
             self.log_series(series, payload);
             if let Some(extra) = extra.filter(|extra| extra.details.start_ms != 0) {
-                let details = Details::begun(extra.details.start_ms);
+                let details = Details::with_start(extra.details.start_ms);
                 write.details.push(SeriesDetails { series, ts_ns, details });
             }
         }

@@ -79,7 +79,7 @@ impl NamespaceStore {
         }
 
         if details.start_ms != 0 {
-            let details = Details::begun(details.start_ms);
+            let details = Details::with_start(details.start_ms);
             joining.starts.push(SeriesDetails { series, ts_ns: sample.ts_ns, details });
         }
     }

@@ -495,7 +495,7 @@ fn details_sent_again_are_not_logged_again() {
         store_all(&mut store, &request, &mut payload);
 
         let before = payload.len();
-        request.samples.note_details(Details::begun(start_ms));
+        request.samples.note_details(Details::with_start(start_ms));
         store_all(&mut store, &request, &mut payload);
         if n == 50 && start_ms == 6 && before > 0 {
             flush(&mut store, &mut Map::new(), false);

@@ -253,7 +253,7 @@ impl NamespaceStore {
         let details_of = |one: &WithExtra<'_>| SeriesDetails {
             series: one.series,
             ts_ns: one.ts_ns,
-            details: Details::begun(one.extra.details.start_ms),
+            details: Details::with_start(one.extra.details.start_ms),
         };
         self.write_details(with_details.map(details_of).collect(), payload);
     }

@@ -34,7 +34,7 @@ fn samples(random: &mut Random) -> Runs {
         } else {
             runs.push(ts, if bits == PLACEHOLDER { 0 } else { bits });
         }
-        starts.push(Details::begun(if random.below(50) == 0 { 7 } else { 0 }));
+        starts.push(Details::with_start(if random.below(50) == 0 { 7 } else { 0 }));
     }
 
     let mut of_details = Vec::new();

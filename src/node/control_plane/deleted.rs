@@ -52,7 +52,7 @@ impl ControlPlane {
     /// Records that a namespace hides its data before `limit_ns`. Returns the time before which
     /// data has been hidden for the whole grace period, and so may be freed. The grace period is
     /// `blocks.freeAfter`, but at most `most_ns`.
-    pub(in crate::node) fn note_limit(
+    pub(in crate::node) fn note_hidden_before(
         &self,
         namespace: NamespaceId,
         limit_ns: i64,

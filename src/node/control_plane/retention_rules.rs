@@ -151,7 +151,7 @@ impl ControlPlane {
         for namespace in catalog.under_retention_rules() {
             let extent = self.extents.borrow().get(&namespace).cloned().unwrap_or_default();
             let limit_ns = extent.kept_from(self.time().earliest_ns(), retention);
-            extent.set_free_before(self.note_limit(namespace, limit_ns, i64::MAX));
+            extent.set_free_before(self.note_hidden_before(namespace, limit_ns, i64::MAX));
         }
         self.save_grace_periods(true).await;
     }
@@ -190,7 +190,11 @@ impl ControlPlane {
     /// `earliest_now_ns`.
     pub(in crate::node) fn note_retention_time(&self, catalog: &Catalog, clock_ns: i64) {
         let note = |_| {
-            self.note_limit(NamespaceId(RULES_NUMBER), catalog.retention_now_ns(clock_ns), i64::MAX)
+            self.note_hidden_before(
+                NamespaceId(RULES_NUMBER),
+                catalog.retention_now_ns(clock_ns),
+                i64::MAX,
+            )
         };
         self.retention_rules.earliest_now_ns.set(catalog.retentions.as_ref().map(note));
     }

@@ -424,7 +424,7 @@ fn settings(rng: &mut Rng) -> Settings {
     settings.config.metrics_listen = "127.0.0.1:7203".parse().expect("an address");
     settings.segment_bytes = 16 << (10 + rng.below(4));
     settings.flush.log_bytes_max = 1 << (6 + rng.below(10));
-    settings.flush.look_every = Duration::from_millis(rng.between(1, 200));
+    settings.flush.check_every = Duration::from_millis(rng.between(1, 200));
     settings.flush.files_per_block_max = rng.between(2, 8) as usize;
     settings.config.scrub_every = Duration::from_millis(rng.below(2000));
     settings.tick_every = Duration::from_millis(rng.between(5, 500));

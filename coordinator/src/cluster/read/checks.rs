@@ -17,7 +17,7 @@ use crate::message::replica::ReplicaMessage;
 use crate::rpc::{JournalCursor, JournalDigest, ReadDigest, ReadError};
 use m3_dbnode::replica::Period;
 use m3_dbnode::storage::CorruptFile;
-use m3_io::{CoreId, Gone, all_settled, oneshot};
+use m3_io::{CoreId, Gone, all_arrived, oneshot};
 use m3_io::{boxed, time};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -84,7 +84,7 @@ impl Cluster {
             self.port.send(CoreId(cursor.reader.core as u16), message).await?;
             replies.push(has_all);
         }
-        all_settled(&replies).await;
+        all_arrived(&replies).await;
         for has_all in replies {
             if !has_all.await? {
                 return Ok(None);

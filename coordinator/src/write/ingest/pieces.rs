@@ -51,7 +51,7 @@ impl Ingest<'_> {
 
             budget.read_again();
             self.writer.node.flusher.update_pending_release();
-            if !for_flush.extend_soon(flush_bytes(&piece)).await {
+            if !for_flush.extend_or_wait(flush_bytes(&piece)).await {
                 counts.unavailable.add(left, budget.rejection("the write is rejected for now"));
                 break;
             }

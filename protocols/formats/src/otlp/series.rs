@@ -72,7 +72,7 @@ impl Export<'_> {
             self.context.extend(self.has_delta_label.then_some(DELTA));
         }
 
-        self.sink.set_sent(Spelling::Otlp, self.context.as_bytes(), &point[span.clone()]);
+        self.sink.set_common_bytes(Spelling::Otlp, self.context.as_bytes(), &point[span.clone()]);
         if has_exemplars || self.sink.needs_labels() {
             self.attributes = Attributes::Named;
             return [point, &[]];
@@ -106,7 +106,7 @@ impl Export<'_> {
         }
 
         if self.attributes == Attributes::Unnamed {
-            self.sink.set_sent(Spelling::Canonical, &[], self.labels.as_bytes());
+            self.sink.set_common_bytes(Spelling::Canonical, &[], self.labels.as_bytes());
         }
         Ok(())
     }

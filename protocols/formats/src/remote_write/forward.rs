@@ -69,7 +69,7 @@ pub fn append_histograms(message: &mut Vec<u8>, labels: &[u8], histograms: &[(i6
 
 /// Appends a series of one sample that has a start timestamp. It is a float unless there is a
 /// `histogram`.
-pub fn append_begun(
+pub fn append_with_start(
     message: &mut Vec<u8>,
     labels: &[u8],
     (ms, start_ms): (i64, i64),

@@ -164,7 +164,7 @@ fn read_histograms_and_exemplars(
                 match sent.histogram.ok()? {
                     Some(histogram) => {
                         batch.append_histogram(series, timestamp, &histogram).then_some(())?;
-                        batch.samples.note_details(Details::begun(sent.start_ms));
+                        batch.samples.note_details(Details::with_start(sent.start_ms));
                     }
                     None => {
                         batch.histogram_markers += 1;

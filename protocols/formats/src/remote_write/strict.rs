@@ -197,7 +197,7 @@ impl Walk<'_> {
             Some(timestamp) if labels <= LABEL_BLOCK_BYTES_MAX => {
                 let series = series_at(offset, labels);
                 self.samples.push(Sample { series, timestamp, value_bits });
-                self.samples.note_details(Details::begun(start_ms));
+                self.samples.note_details(Details::with_start(start_ms));
             }
             _ => {
                 self.contents.rejected.count += 1;
@@ -274,7 +274,7 @@ impl Walk<'_> {
         let place =
             HistogramRef { offset: narrow(self.body.len() + begin), len: narrow(bytes - begin) };
         self.samples.push_histogram(series_at(offset, labels), timestamp, place);
-        self.samples.note_details(Details::begun(start_ms));
+        self.samples.note_details(Details::with_start(start_ms));
         Ok(())
     }
 

@@ -336,7 +336,7 @@ impl<'a> Pass<'a> {
     #[inline]
     fn note_start(&mut self, start_ms: i64) {
         if self.keeps_starts && start_ms > 0 {
-            self.batch.samples.note_details(Details::begun(start_ms));
+            self.batch.samples.note_details(Details::with_start(start_ms));
         }
     }
 }

@@ -268,7 +268,7 @@ impl<B: Backend> Restorer<'_, B> {
     /// Prometheus was found stopped.
     fn stopped_ms(&self, alert: &Stored) -> Option<i64> {
         let has_written = |ms: &i64| alert.sample_ms <= ms - self.group.prometheus_offset_ms;
-        self.backend.replaced_until_ms().filter(has_written)
+        self.backend.prometheus_stopped_ms().filter(has_written)
     }
 
     /// For an alert that the replaced Prometheus wrote, how much longer this group's query offset

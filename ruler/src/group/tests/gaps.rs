@@ -11,7 +11,7 @@ fn target(instance: &str) -> Target {
         timeout_ms: 10_000,
         since_ms: 0,
         previous_interval_ms: 0,
-        may_rename: false,
+        may_change_identity: false,
         may_lack_up: false,
     }
 }
@@ -129,7 +129,7 @@ fn no_backlog_is_awaited_for_a_target_that_has_not_come_back() {
     let series = [&up, &of("own", "a", "1x3"), "pushed{job=\"batch\"} 1x3", "sent 1x2"];
     let mut world = scraped(&series, 6);
     let mut renaming = target("a");
-    renaming.may_rename = true;
+    renaming.may_change_identity = true;
     set_targets(&mut world, [renaming]);
 
     let has_caught_up = |name: &str, has_scraped| {
@@ -180,7 +180,7 @@ fn a_new_cluster_waits_for_its_first_scrapes_although_targets_have_moved_since_s
 
 #[test]
 fn the_node_does_not_repeat_what_the_prometheus_before_it_has_evaluated() {
-    let world = World { replaced_until_ms: Some(START_MS + MINUTE), ..World::new(&["x 1x9"]) };
+    let world = World { prometheus_stopped_ms: Some(START_MS + MINUTE), ..World::new(&["x 1x9"]) };
     let group = aligned("{alert: A, expr: x}, {record: r, expr: x}");
     assert_eq!(world.run(&group, 0..3), "2+A");
     assert_eq!(world.values("count_over_time(r[1h])", &group, 2..3), "1");
@@ -270,7 +270,10 @@ fn an_extra_scrape_does_not_complete_a_range_that_begins_in_a_gap() {
 fn a_target_whose_up_is_relabeled_on_write_has_its_gap_too() {
     for instance in ["a", "renamed"] {
         let mut world = scraped(&[&of("errors", instance, "600+60x3 _x7 1260+60x9")], 11);
-        set_targets(&mut world, [Target { may_rename: true, may_lack_up: true, ..target("a") }]);
+        set_targets(
+            &mut world,
+            [Target { may_change_identity: true, may_lack_up: true, ..target("a") }],
+        );
         let rules = "{alert: E, expr: 'rate(errors[4m]) > 0.9'}, {alert: A, expr: absent(errors)}";
         let group = aligned(rules);
 
@@ -308,7 +311,7 @@ fn no_backlog_is_awaited_for_a_target_that_its_job_no_longer_has() {
 
 /// A node that has imported `series` of a Prometheus, which has stopped just before turn 3.
 fn after_replacement(series: &[&str]) -> World {
-    World { replaced_until_ms: Some(START_MS + 3 * MINUTE - 20_000), ..World::new(series) }
+    World { prometheus_stopped_ms: Some(START_MS + 3 * MINUTE - 20_000), ..World::new(series) }
 }
 
 #[test]
@@ -393,7 +396,10 @@ fn series_without_an_instance_wait_for_all_targets_of_their_job() {
     let up = [of("up", "a", "1x3 _x7 1x9"), of("up", "b", "1x3 _x8 1x9")];
     let series = [&up[0], &up[1], "g{job='j', n='a'} 1x3 _x7 1x9", "g{job='j', n='b'} 1x3 _x8 1x9"];
     let mut world = scraped(&series, 11);
-    set_targets(&mut world, ["a", "b"].map(|of| Target { may_rename: true, ..target(of) }));
+    set_targets(
+        &mut world,
+        ["a", "b"].map(|of| Target { may_change_identity: true, ..target(of) }),
+    );
     assert_eq!(world.run(&aligned("{alert: A, expr: 'sum(g) < 2'}"), 3..14), "");
 }
 

@@ -8,7 +8,7 @@ use m3_config::ruler::AlertmanagerConfig;
 use m3_config::scrape::Discovery;
 use m3_http::client::Url;
 use m3_io::{Notify, race, run_blocking, time};
-use m3_scrape::{Sought, Source};
+use m3_scrape::{DiscoveryPurpose, Source};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -81,7 +81,7 @@ impl Manager {
         let mut source_of =
             |config: &Discovery| match unused.iter().position(|source| source.config == *config) {
                 Some(at) => unused.swap_remove(at),
-                None => self.discoverer.start(config, Sought::Alertmanagers, changed),
+                None => self.discoverer.start(config, DiscoveryPurpose::Alertmanagers, changed),
             };
         let start = |config: AlertmanagerConfig| Entry {
             sources: config.discoveries.iter().map(&mut source_of).collect(),

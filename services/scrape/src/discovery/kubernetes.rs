@@ -79,11 +79,11 @@ pub(crate) async fn follow(
         changed.notify_waiters();
 
         time::sleep(REGROUP_EVERY).await;
-        if follower.deleted_pods.is_empty() && !source.is_doubted.get() {
-            race(news, source.doubted.notified()).await;
+        if follower.deleted_pods.is_empty() && !source.wants_relist.get() {
+            race(news, source.relist_requested.notified()).await;
         }
-        if source.is_doubted.take() {
-            follower.watches.iter().for_each(Subscription::doubt);
+        if source.wants_relist.take() {
+            follower.watches.iter().for_each(Subscription::request_relist);
         }
     }
 }

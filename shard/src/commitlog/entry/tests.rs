@@ -150,7 +150,7 @@ fn every_cut_and_flip_ends_in_an_error_or_other_samples_never_in_a_panic() {
 #[test]
 fn details_round_trip() {
     let start = |series, ts_ns, start_ms| {
-        let details = Details::begun(start_ms);
+        let details = Details::with_start(start_ms);
         SeriesDetails { series, ts_ns, details }
     };
     let wanted = [

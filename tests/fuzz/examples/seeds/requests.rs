@@ -146,7 +146,7 @@ fn samples(namespace: NamespaceId, series: &Labels) -> StoreSamples {
         samples.push(Sample { series, timestamp: Timestamp(TS * 1_000_000 + at), value_bits });
     }
 
-    samples.note_details(Details::begun(TS - 5_000));
+    samples.note_details(Details::with_start(TS - 5_000));
     let offset = buffer.len() as u32;
     Histogram { count: 3.0, positive: vec![(1, 3.0)], ..Histogram::default() }.encode(&mut buffer);
 

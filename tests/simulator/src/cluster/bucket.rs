@@ -45,7 +45,7 @@ const CLEAN: &str = "/api/v1/admin/tsdb/clean_tombstones";
 const HOUR: Duration = Duration::from_secs(3600);
 
 const TIMING: Timing = Timing {
-    look_every: Duration::from_millis(150),
+    check_every: Duration::from_millis(150),
     settle: Duration::from_millis(150),
     takeover: Duration::from_millis(600),
     retry_after: Duration::from_millis(400),

@@ -590,7 +590,7 @@ impl Plan {
         settings.config.files.clear();
         settings.segment_bytes = 16 << (10 + rng.below(3));
         settings.flush.log_bytes_max = 1 << rng.between(10, 15);
-        settings.flush.look_every = Duration::from_millis(rng.between(200, 1000));
+        settings.flush.check_every = Duration::from_millis(rng.between(200, 1000));
         settings.flush.files_per_block_max = rng.between(2, 8) as usize;
         settings.flush.tombstones_max = rng.below(6) as usize;
         settings.flush.unused_series_min = rng.between(1, 10) as u32;
@@ -627,7 +627,7 @@ impl Plan {
         if self.has_bucket && self.site.is_none_or(|site| host.0 < site.0) {
             let collects = matches!(self.moves, Moves::Scripted(Scenario::Bucket(_)));
             settings.bucket = Some(bucket::setup(rng, collects));
-            settings.flush.look_every /= if collects { 3 } else { 1 };
+            settings.flush.check_every /= if collects { 3 } else { 1 };
         }
 
         if self.moves == Moves::Scripted(Scenario::Progress(ProgressScenario::SeriesBurst)) {

@@ -88,9 +88,9 @@ impl Subscription {
 
     /// Has the objects listed again, since a dead connection may have hidden changes. Does nothing
     /// if they were listed within [`CONFIRMED_EVERY`].
-    pub(super) fn doubt(&self) {
+    pub(super) fn request_relist(&self) {
         if time::now().since(self.listed_at()) >= CONFIRMED_EVERY {
-            self.watch.doubted.notify_waiters();
+            self.watch.relist_requested.notify_waiters();
         }
     }
 
@@ -181,7 +181,7 @@ impl Watch {
             resource,
             objects: RefCell::default(),
             listed_at: Cell::new(time::now()),
-            doubted: Notify::new(),
+            relist_requested: Notify::new(),
             failing_since: Cell::new(None),
             problem: RefCell::default(),
             inboxes: RefCell::default(),
@@ -353,9 +353,9 @@ impl<'a> Session<'a> {
             *begun = time::now();
             self.verb = "watch";
             self.was_interrupted = true;
-            let doubted = self.watch.doubted.notified();
+            let relist_requested = self.watch.relist_requested.notified();
             let watching = time::timeout(REQUEST_TIMEOUT, self.follow(&api));
-            let Either::Left(watched) = race(watching, doubted).await else {
+            let Either::Left(watched) = race(watching, relist_requested).await else {
                 // A new list was asked for. The connection may be dead, so the caller makes a new
                 // one.
                 self.version = None;
