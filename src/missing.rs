@@ -5,7 +5,7 @@
 use m3_backup::origin::ID_FILE;
 use m3_dbnode::catalog::Catalog;
 use m3_io::{file, time};
-use m3_metric::{NamespaceId, Timestamp};
+use m3_metric::{NamespaceId, Timestamp, btree};
 use m3_shard::Extent;
 use m3_shard::block::{self, BlockName};
 use m3_shard::register::missing::{self, LOST_LOG_FILE, MissingData};
@@ -20,7 +20,7 @@ pub async fn find(dir: &Path, catalog: &Catalog) -> io::Result<Vec<MissingData>>
     let storage = catalog.storage().into_iter().filter(|(id, _)| !catalog.is_deleted(*id));
     let kept_from = |retention| Extent::default().kept_from(now_ns, retention);
     let kept: BTreeMap<NamespaceId, i64> =
-        storage.map(|(id, options)| (id, kept_from(options.retention))).collect();
+        btree::map(storage.map(|(id, options)| (id, kept_from(options.retention))));
     let ids: Vec<_> = kept.keys().copied().collect();
     let is_kept = |(id, name): &(NamespaceId, BlockName)| {
         kept.get(id).is_some_and(|from_ns| name.last_ns >= *from_ns)

@@ -6,11 +6,11 @@ use m3_coordinator::rpc::{GetTenantUsage, TenantUsage};
 use m3_coordinator::tenant_leader::service::ClusterUsage;
 use m3_http::api::{ApiError, ErrorKind};
 use m3_metric::Caller;
+use m3_metric::btree;
 use m3_status::problems::{self, Topic};
 use m3_telemetry::CoreStats;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The rows that are written between two yields.
@@ -33,7 +33,7 @@ impl StatusHandler {
 
         let mut names = names.unwrap_or_else(|| {
             let all = usage.led.keys().chain(usage.stored.keys()).chain(tenancy.overrides.keys());
-            BTreeSet::from_iter(all).into_iter().cloned().collect()
+            btree::set(all).into_iter().cloned().collect()
         });
         names.sort_by_cached_key(|name| Reverse(usage.led.get(name).map(|of| of.active_series)));
 
@@ -95,7 +95,7 @@ impl StatusHandler {
             "querySeconds": tenant.account.busy_ns.load(Relaxed) as f64 / 1e9,
             "limits": figures(limits.all()),
             "usage": figures(Limit::ALL.iter().filter_map(figure)),
-            "exceeded": BTreeMap::from_iter(usage.exceeded.iter().cloned()),
+            "exceeded": btree::map(usage.exceeded.iter().cloned()),
             "largestMetrics": Vec::from_iter(metrics),
             "notes": notes(&usage, limits),
         })

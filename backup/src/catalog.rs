@@ -11,9 +11,10 @@ use crate::manifest::{FileId, Kind, Manifest, Origin};
 use crate::origin::{DirectoryId, derived_id};
 use crate::source::LOG_DIR;
 use crate::store::Store;
+use m3_metric::btree;
 use m3_s3::FailureCause;
 use m3_shard::register::missing::LOST_LOG_FILE;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 
 /// The directory id of backups that name none.
@@ -171,7 +172,7 @@ impl Catalog {
 
     /// The newest backup of each data directory.
     fn heads(&self) -> Vec<&Backup> {
-        let directories: BTreeSet<_> = self.backups.iter().map(|one| &one.directory).collect();
+        let directories = btree::set(self.backups.iter().map(|one| &one.directory));
         let mut heads: Vec<_> = directories.iter().filter_map(|id| self.of(id).pop()).collect();
         heads.sort_by_key(|head| &head.name);
         heads

@@ -19,6 +19,7 @@ use m3_bucket::directory::{DOCUMENT_BYTES_MAX, RECORD_FILE, Record};
 use m3_io::driver::Driver;
 use m3_io::{blocking, runtime};
 use m3_metric::NamespaceId;
+use m3_metric::btree;
 use m3_s3::client::BlockingClient;
 use m3_s3::{Env, FailureCause, RequestError};
 use m3_shard::block::{self, BlockName, ObjectId, ObjectRef, RandomId, stub};
@@ -77,7 +78,7 @@ pub(crate) fn read_record(dir: &Path) -> Result<Record, BackupError> {
 /// The keys of a new claim of `objects`, one in each of their stores.
 fn new_keys(holder: &str, objects: &BTreeSet<ObjectRef>) -> io::Result<Vec<ClaimKey>> {
     let run = RandomId::generate()?;
-    let stores: BTreeSet<_> = objects.iter().map(|object| object.id.store).collect();
+    let stores = btree::set(objects.iter().map(|object| object.id.store));
     let key = |store| ClaimKey { store, holder: holder.to_owned(), counter: 1, run };
     Ok(stores.into_iter().map(key).collect())
 }
@@ -154,7 +155,7 @@ impl ObjectBucket {
 
     /// Lists the marks, and then the objects: a mark is deleted only after its object.
     pub(crate) fn survey(&self, objects: &BTreeSet<ObjectRef>) -> Result<Survey, BackupError> {
-        let stores: BTreeSet<_> = objects.iter().map(|object| object.id.store).collect();
+        let stores = btree::set(objects.iter().map(|object| object.id.store));
         let mut survey = Survey::default();
 
         for store in stores {
@@ -227,7 +228,7 @@ impl Needed {
     /// Finds the objects of the stubs among the `files` of `dir`.
     pub(crate) fn find(dir: &Path, files: &[Entry], env: Env<'_>) -> Result<Self, BackupError> {
         let (stubs, corrupt_stubs) = read_stubs(dir, files.iter())?;
-        let objects: BTreeSet<_> = stubs.iter().map(|stub| stub.object).collect();
+        let objects = btree::set(stubs.iter().map(|stub| stub.object));
         let open = || ObjectBucket::open(&read_record(dir)?.url, env);
         let bucket = (!objects.is_empty()).then(open).transpose()?;
         Ok(Self { objects, corrupt_stubs, bucket, survey: Survey::default() })

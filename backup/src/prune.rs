@@ -11,6 +11,7 @@ use crate::identity::{Check, corrupt_block, object_copy, object_of};
 use crate::manifest::{FileId, Kind, Manifest};
 use crate::objects::{BucketAccess, claims};
 use crate::store::Store;
+use m3_metric::btree;
 use m3_shard::block::ObjectRef;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -159,7 +160,7 @@ impl Claimed {
         }
 
         let Manifest { files, objects, .. } = store.manifest(&backup.name)?;
-        let copied: BTreeSet<_> = files.iter().filter_map(|file| object_of(&file.path)).collect();
+        let copied = btree::set(files.iter().filter_map(|file| object_of(&file.path)));
         let has_samples = |one: &ObjectRef| copied.contains(&one.id) || !objects.contains(one);
         Ok(self.objects.extract_if(.., has_samples).collect())
     }

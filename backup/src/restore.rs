@@ -18,6 +18,7 @@ use crate::verify::{check_there, find_corrupt, read_checked};
 use m3_bucket::directory::RECORD_FILE;
 use m3_io::blocking::{self, LOCK_FILE};
 use m3_io::helper::{self, NewFile, sync_dir};
+use m3_metric::btree;
 use m3_s3::Env;
 use m3_shard::register::missing::LOST_LOG_FILE;
 use m3_shard::volumes::BLOCKS_DIR;
@@ -266,7 +267,7 @@ fn fetch(
     files: &[Entry],
     dir: &Path,
 ) -> Result<Vec<(Entry, String)>, BackupError> {
-    let folders: BTreeSet<_> = files.iter().filter_map(|f| Path::new(&f.path).parent()).collect();
+    let folders = btree::set(files.iter().filter_map(|f| Path::new(&f.path).parent()));
     folders.iter().try_for_each(|folder| helper::create_dirs(dir, folder))?;
 
     let corrupt = find_corrupt(store, files, |file| {

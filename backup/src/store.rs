@@ -16,6 +16,7 @@ use crate::manifest::{self, Entry, FileId, Manifest};
 use crate::throttle::Throttle;
 use dir::Dir;
 use m3_io::helper::{NewFile, Source};
+use m3_metric::btree;
 use m3_s3::Env;
 use m3_s3::FailureCause;
 use s3::S3;
@@ -271,7 +272,7 @@ impl Store {
         &self,
         ids: impl Iterator<Item = FileId>,
     ) -> Result<(), BackupError> {
-        let mut ids: BTreeSet<_> = ids.collect();
+        let mut ids = btree::set(ids);
         if ids.is_empty() {
             return Ok(());
         }

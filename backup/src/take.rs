@@ -20,6 +20,7 @@ use crate::throttle::Throttle;
 use crate::verify::{check_there, find_corrupt, recheck};
 use m3_io::helper::{self, Source};
 use m3_metric::Timestamp;
+use m3_metric::btree;
 use m3_s3::Env;
 use m3_shard::block;
 use m3_shard::register::NamespaceFile;
@@ -243,8 +244,7 @@ fn report(
 ) -> BackupReport {
     let corrupt_files = manifest.files.iter().filter(|file| corrupt_block(file).is_some());
     // The object of a corrupt stub is left out, even if an earlier backup has the stub intact.
-    let paths: BTreeSet<_> =
-        corrupt_files.map(|file| file.path.clone()).chain(corrupt_stubs).collect();
+    let paths = btree::set(corrupt_files.map(|file| file.path.clone()).chain(corrupt_stubs));
     let (quarantined, corrupt): (Vec<_>, Vec<_>) =
         paths.into_iter().partition(|path| path.ends_with(QUARANTINED));
 

@@ -8,6 +8,7 @@ use crate::objects::{BucketAccess, claims};
 use crate::store::Store;
 use crate::throttle::Throttle;
 use m3_io::helper;
+use m3_metric::btree;
 use m3_s3::FailureCause;
 use m3_shard::block::ObjectRef;
 use std::collections::{BTreeMap, BTreeSet};
@@ -98,7 +99,7 @@ struct Uncopied {
 
 impl Uncopied {
     fn add(&mut self, name: &str, manifest: &Manifest) {
-        let stored: BTreeSet<_> = manifest.files.iter().map(|file| file.id).collect();
+        let stored = btree::set(manifest.files.iter().map(|file| file.id));
         let uncopied = manifest.objects.iter().filter(|of| !stored.contains(&object_copy(**of).id));
         let Some(url) = &manifest.bucket else { return self.lost.extend(uncopied) };
 

@@ -12,7 +12,7 @@ use crate::store::ObjectStore;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use m3_io::{boxed, file, try_join_all};
-use m3_metric::{NamespaceId, ShardSet};
+use m3_metric::{NamespaceId, ShardSet, btree};
 use m3_shard::ShardMap;
 use m3_shard::block::{
     self, BlockError, BlockName, Descriptor, ObjectId, ObjectRef, Stub, Volume, stub,
@@ -20,7 +20,7 @@ use m3_shard::block::{
 use m3_shard::tombstones::{self, FileNumber, Tombstone};
 use m3_shard::volumes::{BLOCKS_DIR, NAMESPACE_FILE};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
 
@@ -155,7 +155,7 @@ impl Namespace<'_> {
         // The other tombstones are those of shards that have left one node.
         deletions.retain(|one| one.stamp_ms != 0);
 
-        let distinct: BTreeMap<ObjectRef, BlockName> = stubs.into_iter().collect();
+        let distinct: BTreeMap<ObjectRef, BlockName> = btree::map(stubs);
         let describe = async |(object, name): (ObjectRef, BlockName)| {
             let index = stub::fetch_index(&self.store.reader(), object, self.cores).await?;
             let deletion_stamps = &index.descriptor.deletion_stamps;
@@ -198,7 +198,7 @@ impl Namespace<'_> {
 /// A key by which an object sorts after those that were merged into it, even if a clock that was
 /// ahead has dated them. `uploaded_ns` has the times of all objects that are sorted.
 fn upload_order(object: &Descriptor, uploaded_ns: &BTreeMap<ObjectId, i64>) -> (i64, usize) {
-    let inputs = BTreeSet::from_iter(object.inputs.iter().map(|input| input.object));
+    let inputs = btree::set(object.inputs.iter().map(|input| input.object));
     let inputs_ns = inputs.iter().filter_map(|id| uploaded_ns.get(id).copied());
     (inputs_ns.clone().fold(object.uploaded_ns, i64::max), inputs_ns.count())
 }

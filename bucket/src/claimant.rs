@@ -13,6 +13,7 @@ use crate::store::ObjectStore;
 use crate::text::Text;
 use m3_io::time::{self, Monotonic};
 use m3_io::{Semaphore, boxed, file};
+use m3_metric::btree;
 use m3_shard::block::{ObjectId, RandomId};
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeSet;
@@ -294,7 +295,7 @@ impl Claimant {
             return Ok(Vec::new());
         }
 
-        let stores: BTreeSet<_> = due.iter().flat_map(|run| &run.stores).collect();
+        let stores = btree::set(due.iter().flat_map(|run| &run.stores));
         let mut deleted = Vec::new();
         for Text(store) in stores {
             for (key, _) in claim::list(&self.store.client, *store).await? {

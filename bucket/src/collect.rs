@@ -8,6 +8,7 @@ use crate::claim::{StoredClaim, mark_key};
 use crate::error::BucketError;
 use crate::store::ObjectStore;
 use m3_io::boxed;
+use m3_metric::btree;
 use m3_s3::client::{Client, Listed};
 use m3_shard::block::{ObjectId, RandomId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,7 +58,7 @@ pub async fn collect(
 ) -> Result<Collected, BucketError> {
     let client = &store.client;
     let claimed = claims.iter().flat_map(|one| &one.claim.objects);
-    let claimed: BTreeSet<ObjectId> = claimed.map(|object| object.0).collect();
+    let claimed: BTreeSet<ObjectId> = btree::set(claimed.map(|object| object.0));
     let delay_ns = i64::try_from(store.setup.options.delete_after.as_nanos()).unwrap_or(i64::MAX);
     let old_before_ns = client.bucket().now_ns().saturating_sub(delay_ns);
     let is_old = |since_ns: Option<i64>| since_ns.is_some_and(|ns| ns <= old_before_ns);

@@ -22,7 +22,7 @@ pub use waits::Waits;
 use crate::inventory::{Inventory, LocalFile, ObjectState, StubFile, fingerprint};
 use crate::job::Job;
 use crate::options::Timing;
-use m3_metric::{NamespaceId, ShardSet};
+use m3_metric::{NamespaceId, ShardSet, btree};
 use m3_shard::block::{BlockName, FinishedFile, Input};
 use m3_shard::register::NamespaceFile;
 use periods::Period;
@@ -172,7 +172,7 @@ impl Planner {
     /// Finds the oldest period with work to do now.
     pub fn plan(&mut self, inventory: &Inventory, now: &Situation) -> Plan {
         let namespace = inventory.namespace;
-        let names: BTreeSet<_> = inventory.local.iter().map(|one| one.file.name).collect();
+        let names = btree::set(inventory.local.iter().map(|one| one.file.name));
         self.trimmed.retain(|(of, name), _| *of != namespace || names.contains(name));
 
         let mut plan = Plan::default();

@@ -10,7 +10,7 @@ use m3_io::time;
 use m3_metric::fetch::MetricStats;
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::value::Series;
-use m3_metric::{MatchOp, Matcher};
+use m3_metric::{MatchOp, Matcher, btree};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -70,7 +70,7 @@ impl Uses {
         let is_name =
             |matcher: &&Matcher| matcher.name == METRIC_NAME && matcher.op == MatchOp::Equal;
         let named = selectors.flatten().filter(is_name).map(|matcher| matcher.value.as_str());
-        let names: BTreeSet<&str> = named.chain(fetched).collect();
+        let names: BTreeSet<&str> = btree::set(named.chain(fetched));
         let last_s = time::wall_ns().div_euclid(1_000_000_000);
         names.into_iter().for_each(|name| self.add(name, Use { count: 1, last_s }));
     }

@@ -36,7 +36,7 @@ use m3_cluster::tenants::{Tenancy, TenantLimits};
 use m3_metric::caller::ANONYMOUS;
 use m3_metric::labels::fields;
 use m3_metric::murmur3::murmur3_32;
-use m3_metric::{NamespaceId, Span, StoragePolicy};
+use m3_metric::{NamespaceId, Span, StoragePolicy, btree};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -73,10 +73,10 @@ impl TenantRetentions {
         default: Option<Span>,
         each: impl Iterator<Item = (&'a str, Option<Span>)>,
     ) -> Self {
-        let overrides: BTreeMap<_, _> = each
-            .filter(|(_, keep)| *keep != default)
-            .map(|(tenant, keep)| (tenant.to_owned(), keep.map(|keep| keep.0)))
-            .collect();
+        let overrides = btree::map(
+            each.filter(|(_, keep)| *keep != default)
+                .map(|(tenant, keep)| (tenant.to_owned(), keep.map(|keep| keep.0))),
+        );
         if default.is_none() && overrides.is_empty() {
             return Self::default();
         }

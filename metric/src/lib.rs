@@ -9,6 +9,7 @@
 //! written to disk as they are.
 
 pub mod batch;
+pub mod btree;
 pub mod calendar;
 pub mod caller;
 pub mod deltas;

@@ -6,6 +6,7 @@
 
 use crate::column;
 use m3_metric::Histogram;
+use m3_metric::btree;
 use m3_metric::labels::read_label;
 use m3_metric::murmur3::murmur3_32;
 use m3_metric::time::NS_PER_MS;
@@ -189,7 +190,7 @@ impl SizeEstimate {
                 continue;
             }
 
-            let in_order = BTreeMap::from_iter(page.iter().map(|(ms, one)| (to_ns(*ms), one)));
+            let in_order = btree::map(page.iter().map(|(ms, one)| (to_ns(*ms), one)));
             let in_order = Vec::from_iter(in_order.into_iter().map(|(ns, one)| (ns, one.clone())));
             kept.histograms += page.len();
             kept.histogram_bytes += column::histograms::join(&[], &in_order).len();

@@ -18,9 +18,9 @@ use m3_metric::labels::{METRIC_NAME, fields, is_delta};
 use m3_metric::murmur3::murmur3_32;
 use m3_metric::quote::quote;
 use m3_metric::value::Series;
-use m3_metric::{Labels, Sample, WriteBatch};
+use m3_metric::{Labels, Sample, WriteBatch, btree};
 use m3_status::problems::Topic;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -193,7 +193,7 @@ impl Audit {
         let catalog = self.coordinator.catalog();
         let resources = self.resources.borrow();
         let of_job = resources.keys().filter(|other| other.get("job") == shared.get("job"));
-        let mut names: BTreeSet<_> = of_job.flat_map(Labels::iter).map(|(name, _)| name).collect();
+        let mut names = btree::set(of_job.flat_map(Labels::iter).map(|(name, _)| name));
         names.extend(catalog.tenants.as_ref().map(|tenancy| &*tenancy.label));
 
         found.retain(|one| names.iter().all(|name| one.labels.get(name) == shared.get(name)));
@@ -213,8 +213,7 @@ impl Audit {
         };
 
         let names = one.iter().chain(other.iter()).map(|(name, _)| name);
-        let differing: BTreeSet<_> =
-            names.filter(|name| one.get(name) != other.get(name)).collect();
+        let differing = btree::set(names.filter(|name| one.get(name) != other.get(name)));
         let remedy = match shared.get("instance") {
             None => "otlp.instanceAttributes, as in [host.name, process.pid]",
             Some(_) => "otlp.promote_resource_attributes",

@@ -14,9 +14,9 @@ use m3_bucket::Text;
 use m3_bucket::claim::{Claim, ClaimKey, HolderKind};
 use m3_bucket::directory::{RECORD_FILE, Record, RecordedRun};
 use m3_io::helper;
+use m3_metric::btree;
 use m3_s3::Env;
 use m3_shard::volumes::BLOCKS_DIR;
-use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
@@ -57,7 +57,7 @@ impl<'a> RestoredStubs<'a> {
         let recorded = || read_record(self.dir).ok().filter(|_| is_unlisted);
         let url = manifest.bucket.clone().or_else(|| recorded().map(|record| record.url));
         let url = url.map(|url| self.moved_to.map_or(url, str::to_owned));
-        let stored: BTreeSet<_> = manifest.files.iter().map(|file| file.id).collect();
+        let stored = btree::set(manifest.files.iter().map(|file| file.id));
 
         // These stubs were already corrupt on the node, and are reported like other corrupt block
         // files.
@@ -115,7 +115,7 @@ impl<'a> RestoredStubs<'a> {
         directory: &str,
         env: Env<'_>,
     ) -> Result<(), BackupError> {
-        let objects: BTreeSet<_> = stubs.iter().map(|stub| stub.object).collect();
+        let objects = btree::set(stubs.iter().map(|stub| stub.object));
         let keys = new_keys(directory, &objects)?;
         write_record(self.dir, url, directory, &keys)?;
 

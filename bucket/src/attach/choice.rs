@@ -10,6 +10,7 @@
 use crate::claim::{self, ClaimKey, HolderKind, StoredClaim};
 use crate::error::BucketError;
 use m3_metric::Timestamp;
+use m3_metric::btree;
 use m3_s3::client::Client;
 use m3_shard::block::RandomId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,7 +73,7 @@ fn choose(mut claims: Vec<StoredClaim>, id: &str) -> Result<Vec<StoredClaim>, Bu
     }
 
     let (id, choices) = id.split_at(id.find(WITH).unwrap_or(id.len()));
-    let chosen = BTreeSet::from_iter(choices.split(WITH).skip(1));
+    let chosen = btree::set(choices.split(WITH).skip(1));
     let last = apply_choices(last, &chosen)?;
 
     let mut candidates: BTreeMap<String, Vec<StoredClaim>> = BTreeMap::new();
@@ -182,7 +183,7 @@ fn cluster_of(one: &StoredClaim) -> String {
 /// candidate.
 fn describe(name: &str, claims: &[StoredClaim]) -> String {
     let nodes = Vec::from_iter(claims.iter().map(|one| one.claim.name.as_str())).join(", ");
-    let objects = BTreeSet::from_iter(claims.iter().flat_map(|one| &one.claim.objects)).len();
+    let objects = btree::set(claims.iter().flat_map(|one| &one.claim.objects)).len();
     let written_ns = claims.iter().filter_map(|one| one.written_ns).max().unwrap_or_default();
     format!(
         "\n  {name}: {objects} objects, last seen {}, of {nodes}",

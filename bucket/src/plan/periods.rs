@@ -4,6 +4,7 @@
 //! changed. Replicas may have chosen different periods. Overlapping periods then count as one.
 
 use crate::inventory::Inventory;
+use m3_metric::btree;
 use m3_shard::block::BlockName;
 pub(super) use m3_shard::periods::Period;
 use m3_shard::periods::{PERIOD_MAX, PeriodGrid};
@@ -14,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) fn of(inventory: &Inventory, bytes_max: u64) -> BTreeSet<Period> {
     let taken = of_stubs(inventory);
     let files = inventory.local.iter().map(|one| (one.file.name.start_ns, one.file.name.last_ns));
-    let blocks: BTreeSet<Period> = files.chain(inventory.unflushed.iter().copied()).collect();
+    let blocks: BTreeSet<Period> = btree::set(files.chain(inventory.unflushed.iter().copied()));
 
     let mut periods = taken.clone();
     for (first_ns, last_ns) in blocks {
@@ -32,7 +33,7 @@ pub(super) fn of(inventory: &Inventory, bytes_max: u64) -> BTreeSet<Period> {
 
 fn of_stubs(inventory: &Inventory) -> BTreeSet<Period> {
     let ranges: BTreeSet<Period> =
-        inventory.stubs.iter().map(|one| one.stub.object.range_ns).collect();
+        btree::set(inventory.stubs.iter().map(|one| one.stub.object.range_ns));
     let mut joined: Vec<Period> = Vec::new();
     for (first_ns, last_ns) in ranges {
         match joined.last_mut().filter(|before| before.1 >= first_ns) {

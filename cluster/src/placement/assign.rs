@@ -4,6 +4,7 @@
 //! isolation group. Ties are decided by id, so the same request gives the same placement. Shards
 //! are dealt range by range, so that every instance has some for each of its cores.
 
+use m3_metric::btree;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::mirrored::set_id;
@@ -61,7 +62,7 @@ impl Placement {
             .map(|one| Candidate::new(&one.id, &one.isolation_group, one.weight))
             .collect();
         let groups: BTreeSet<&str> =
-            candidates.iter().map(|candidate| candidate.group.as_str()).collect();
+            btree::set(candidates.iter().map(|candidate| candidate.group.as_str()));
         check_groups(groups.len(), self.replicas)?;
 
         for shard in self.dealing_order() {
@@ -243,7 +244,7 @@ pub(super) fn check_set(
     if members.len() != replicas as usize {
         return Err(BadPlacement::ShardSetSize { set, members: members.len(), replicas });
     }
-    let groups: BTreeSet<&str> = members.iter().map(|one| one.isolation_group.as_str()).collect();
+    let groups: BTreeSet<&str> = btree::set(members.iter().map(|one| one.isolation_group.as_str()));
     check_groups(groups.len(), replicas)?;
     if members.iter().any(|one| one.weight != members[0].weight) {
         return Err(BadPlacement::ShardSetWeights { set });

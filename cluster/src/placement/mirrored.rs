@@ -7,6 +7,7 @@
 //! Invariant: a shard belongs to the set of its joining replica. Without one, all its replicas are
 //! in one set.
 
+use m3_metric::btree;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::assign::{by_id, check_set};
@@ -147,13 +148,13 @@ impl Placement {
 
     fn remove_empty_sets(&mut self) {
         let with_shards = self.instances.values().filter(|one| !one.shards.is_empty());
-        let sets: BTreeSet<u32> = with_shards.map(|one| one.shard_set).collect();
+        let sets: BTreeSet<u32> = btree::set(with_shards.map(|one| one.shard_set));
         self.instances.retain(|_, one| sets.contains(&one.shard_set));
     }
 
     /// Checks that every set which keeps shards is complete and valid.
     pub(super) fn check_sets(&self) -> Result<(), BadChange> {
-        for set in BTreeSet::from_iter(self.owning_sets()) {
+        for set in btree::set(self.owning_sets()) {
             check_set(set, &self.staying_members(set), self.replicas)?;
         }
         Ok(())
@@ -161,7 +162,7 @@ impl Placement {
 
     /// Rejects a shard set without shards.
     pub fn check_sets_have_shards(&self) -> Result<(), BadChange> {
-        let owning = BTreeSet::from_iter(self.owning_sets());
+        let owning = btree::set(self.owning_sets());
         let is_idle = |one: &&Instance| one.shards.is_empty() && !owning.contains(&one.shard_set);
         match self.instances.values().find(is_idle) {
             Some(one) => Err(BadChange::IdleSet { id: one.id.clone(), shards: self.shards }),
@@ -236,7 +237,7 @@ impl Placement {
 
     /// Removes the shard sets whose members are `ids`.
     pub(super) fn remove_sets(&mut self, ids: &[String]) -> Result<(), BadChange> {
-        let leaving: BTreeSet<u32> = ids.iter().map(|id| self.instances[id].shard_set).collect();
+        let leaving: BTreeSet<u32> = btree::set(ids.iter().map(|id| self.instances[id].shard_set));
         for set in leaving.iter().copied() {
             let members: Vec<String> = self.members(set).map(|one| one.id.clone()).collect();
             let named = members.iter().filter(|id| ids.contains(id)).count();
@@ -264,7 +265,7 @@ impl Placement {
         leaving: &[String],
         candidates: &[Instance],
     ) -> Result<(), BadChange> {
-        let leaving = BTreeSet::from_iter(leaving);
+        let leaving = btree::set(leaving);
         if candidates.len() < leaving.len() {
             let leaving = leaving.len();
             let candidates = candidates.len();
@@ -326,7 +327,7 @@ impl Placement {
     /// Takes back the moves from or to the sets of `ids`, or all moves if there are none. A shard
     /// that has a replica in its new set already goes on moving.
     pub(super) fn cancel_in_sets(&mut self, ids: &[String]) -> Result<(), BadChange> {
-        let named: BTreeSet<u32> = ids.iter().map(|id| self.instances[id].shard_set).collect();
+        let named: BTreeSet<u32> = btree::set(ids.iter().map(|id| self.instances[id].shard_set));
         let is_named = |one: &Instance| named.is_empty() || named.contains(&one.shard_set);
         let mut canceled = Vec::new();
         let mut is_late = false;

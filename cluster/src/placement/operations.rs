@@ -3,6 +3,7 @@
 //! The guards come in M3's order: the instances exist or are absent, the zone, all shards are
 //! available, the isolation groups. An operation only starts moves; the nodes finish them.
 
+use m3_metric::btree;
 use std::collections::BTreeSet;
 
 use super::assign::by_id;
@@ -278,7 +279,7 @@ impl Placement {
         let mut plan = Plan::new(self);
         let staying = self.staying(&[]);
         let groups: BTreeSet<&str> =
-            staying.iter().map(|id| self.instances[id].isolation_group.as_str()).collect();
+            btree::set(staying.iter().map(|id| self.instances[id].isolation_group.as_str()));
         if groups.len() < self.replicas as usize {
             return Err(BadPlacement::TooFewGroups.into());
         }

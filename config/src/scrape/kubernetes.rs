@@ -10,6 +10,7 @@ use super::client::{self, HttpClient};
 use crate::sites::fields::Fields;
 use crate::{ClientTls, ConfigError, Connection, Login, Secret};
 use m3_http::client::Url;
+use m3_metric::btree;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -213,7 +214,7 @@ fn read_namespaces(
 
     let named =
         |name: String| if name.is_empty() { Namespace::All } else { Namespace::Named(name) };
-    let mut all = BTreeSet::from_iter(section.texts("names")?.into_iter().map(named));
+    let mut all = btree::set(section.texts("names")?.into_iter().map(named));
     if section.flag("own_namespace")? {
         if *server != ApiServer::InCluster {
             let words = "it is the pod's namespace, so remove api_server and kubeconfig_file";

@@ -12,6 +12,7 @@ use m3_bucket::{BucketError, Text, Timing};
 use m3_dbnode::snapshots::SNAPSHOTS_DIR;
 use m3_io::time::{self, Monotonic};
 use m3_metric::NamespaceId;
+use m3_metric::btree;
 use m3_shard::block::{BlockName, ObjectId, ObjectRef, RandomId, stub};
 use m3_shard::register::NamespaceFile;
 use std::collections::{BTreeMap, BTreeSet};
@@ -358,7 +359,7 @@ impl BucketManager {
             known.extend(self.abandoned_claims().await.into_iter().filter(is_former));
         }
 
-        let own: BTreeSet<_> = self.claims.borrow().objects.iter().map(|one| one.id).collect();
+        let own = btree::set(self.claims.borrow().objects.iter().map(|one| one.id));
         // A restore from a backup turns objects into local files. Those objects are not missing.
         let local = self.listed_files(|name| !name.is_stub()).await.unwrap_or_default();
         let count_lacking = |one: &StoredClaim| -> usize {

@@ -7,6 +7,7 @@ use m3_bucket::claim::{self, StoredClaim};
 use m3_bucket::inventory::Inventory;
 use m3_bucket::job::Job;
 use m3_dbnode::storage::CorruptFile;
+use m3_metric::btree;
 use m3_shard::block::{BlockName, ObjectId, ObjectRef};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -94,7 +95,7 @@ impl BucketManager {
         // A copied directory has a new id. In a cluster, other nodes use the same file names.
         let inherited = |file| {
             let objects = others.chunks(1).filter_map(|claim| object_of(claim, file));
-            let mut objects: BTreeSet<_> = objects.collect();
+            let mut objects = btree::set(objects);
             objects.pop_first().filter(|_| objects.is_empty() && holder.cluster.is_none())
         };
         let find = |file| object_of(&own, file).or_else(|| inherited(file));

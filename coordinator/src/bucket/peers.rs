@@ -18,6 +18,7 @@ use m3_bucket::{BucketError, Text};
 use m3_dbnode::replica::Period;
 use m3_io::{BoxFuture, CoreId};
 use m3_metric::ShardSet;
+use m3_metric::btree;
 use m3_metric::wire::Wire;
 use m3_shard::ShardRange;
 use m3_shard::block::ObjectId;
@@ -169,7 +170,7 @@ impl BucketManager {
         let topology = &layout.topology;
         let mut groups = BTreeMap::new();
         for shard in 0..topology.shard_count() {
-            let replicas: BTreeSet<_> = topology.serving(shard).map(|one| &one.instance).collect();
+            let replicas = btree::set(topology.serving(shard).map(|one| &one.instance));
             let Some(position) = replicas.iter().position(|id| cluster.is_me(id)) else { continue };
             let group = ShardGroup {
                 shards: ShardSet::new(topology.shard_count()),
@@ -337,7 +338,7 @@ impl BucketManager {
     /// Whether `peer` has all of this node's objects for `shards`, and none of its local files may
     /// still duplicate samples of objects.
     fn has_same_objects(&self, peer: &ObjectList, shards: &ShardSet) -> bool {
-        let theirs: BTreeSet<_> = peer.offers.iter().map(|offer| offer.object.id).collect();
+        let theirs = btree::set(peer.offers.iter().map(|offer| offer.object.id));
         let summaries = self.summaries.borrow();
         let mut own = summaries.values().flat_map(|summary| summary.offers.iter().flatten());
         let is_shared = |offer: &Offer| {

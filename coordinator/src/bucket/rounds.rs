@@ -13,7 +13,7 @@ use m3_bucket::status::NamespaceStatus;
 use m3_dbnode::replica::Period;
 use m3_dbnode::storage::{CorruptFile, KeptBlockFile, RewrittenFile};
 use m3_io::{CoreId, time, try_join_all};
-use m3_metric::{NamespaceId, Timestamp};
+use m3_metric::{NamespaceId, Timestamp, btree};
 use m3_shard::block::{BlockError, ObjectId, RandomId, Volume};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -110,7 +110,7 @@ impl BucketManager {
         let Some(listing) = self.list_files(namespace).await? else { return Ok(None) };
 
         let Inventory { local, stubs, namespace_name, .. } = &listing.inventory;
-        let objects: BTreeSet<_> = stubs.iter().map(|one| one.stub.object_ref()).collect();
+        let objects = btree::set(stubs.iter().map(|one| one.stub.object_ref()));
         self.with_summary(namespace, |summary| {
             summary.offers = has_placement.then(|| listing.inventory.offers().collect());
             summary.is_listed = true;

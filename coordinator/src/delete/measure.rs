@@ -8,8 +8,8 @@ use crate::rpc::{self, Document, MeasureRetention, RpcError};
 use m3_dbnode::retention::{Change, Precision, Report};
 use m3_dbnode::storage::SCAN_WITHIN;
 use m3_io::{boxed, spawn_join};
+use m3_metric::btree;
 use m3_peer::To;
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ impl Deleter {
 
         // Aggregators report nothing, but their response shows that they know retention rules.
         let layouts: Vec<_> = cluster.layouts().collect();
-        let nodes: BTreeSet<_> = layouts.iter().flat_map(|of| of.topology.storing()).collect();
+        let nodes = btree::set(layouts.iter().flat_map(|of| of.topology.storing()));
         let ask = |node: Arc<str>| {
             let cluster = Rc::clone(cluster);
             let is_estimate = precision == Precision::Estimate;

@@ -13,6 +13,7 @@ use crate::usage::names_of_stats;
 use m3_dbnode::catalog::Source;
 use m3_dbnode::request::{EvaluateFragment, FragmentResponse};
 use m3_metric::Span;
+use m3_metric::btree;
 use m3_metric::fetch::{FetchStats, MetricStats};
 use m3_query::Reads;
 use m3_query::{Fragment, Partial};
@@ -361,7 +362,7 @@ pub(super) fn warn_of_resolution(
     range_ms: i64,
     resolutions_ms: impl Iterator<Item = i64>,
 ) {
-    let longer: BTreeSet<i64> = resolutions_ms.filter(|ms| *ms > range_ms).collect();
+    let longer: BTreeSet<i64> = btree::set(resolutions_ms.filter(|ms| *ms > range_ms));
     if longer.is_empty() {
         return;
     }

@@ -12,6 +12,7 @@ use m3_cluster::topology::{Topology, WriteLevel};
 use m3_dbnode::replica::{BlockList, Period};
 use m3_dbnode::storage::CorruptFile;
 use m3_io::{Gone, boxed};
+use m3_metric::btree;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -43,7 +44,7 @@ impl Losses<'_> {
     /// replicas to how many are too many.
     fn is_shared(&self, counts: impl Fn(Period) -> bool, needed: impl Fn(u32) -> u32) -> bool {
         let peers = self.of_peers.iter().filter(|(_, lost)| lost.iter().copied().any(&counts));
-        let affected: BTreeSet<&str> = peers.map(|(id, _)| &**id).chain([self.me]).collect();
+        let affected: BTreeSet<&str> = btree::set(peers.map(|(id, _)| &**id).chain([self.me]));
 
         self.shards.iter().any(|shard| {
             let mut holders = 0;
@@ -83,7 +84,7 @@ impl Replica {
     pub async fn remove_lost_files(&self) -> Result<usize, Gone> {
         let port = &self.cluster.port;
         let list = |reply| Message::Replica(ReplicaMessage::LostFiles(reply));
-        let files: BTreeSet<_> = port.call_all(list).await?.into_iter().flatten().collect();
+        let files = btree::set(port.call_all(list).await?.into_iter().flatten());
 
         for &file in &files {
             let remove = |reply| ReplicaMessage::Restored { file, is_complete: true, reply };

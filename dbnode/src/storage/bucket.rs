@@ -13,10 +13,10 @@ use m3_bucket::job::{Assignment, Job, Outcome, Worker};
 use m3_bucket::store::ObjectStore;
 use m3_io::{boxed, file, time};
 use m3_metric::NamespaceId;
+use m3_metric::btree;
 use m3_shard::block::{FinishedFile, Volume};
 use m3_shard::register::RegisterChange;
 use m3_shard::volumes::VolumeFile;
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::rc::Rc;
 
@@ -97,7 +97,7 @@ impl DbNode {
         let stores = self.state.store.borrow();
         let Some(store) = stores.namespace(namespace) else { return CoreFiles::default() };
         let volumes = store.volumes();
-        let visible: BTreeSet<_> = volumes.list().iter().map(|file| file.name).collect();
+        let visible = btree::set(volumes.list().iter().map(|file| file.name));
 
         let kept = volumes.files().filter(|file| stores.keeps(&file.name));
         let kept = kept

@@ -15,6 +15,7 @@ use crate::error::SnapshotError;
 use m3_io::file::{self, DirEntry};
 use m3_io::{CoreId, PendingReply, ReplyTo, boxed, time};
 use m3_metric::NamespaceId;
+use m3_metric::btree;
 use m3_shard::block::{self, BlockName};
 use m3_shard::commitlog::segment::{self, Listing};
 use m3_shard::commitlog::{SegmentId, Split};
@@ -98,7 +99,7 @@ impl Snapshotter {
 
         for namespace in self.state.namespaces() {
             let needed = self.needed_files(namespace);
-            let linked = BTreeSet::from_iter(self.link_blocks(dir, namespace).await?);
+            let linked = btree::set(self.link_blocks(dir, namespace).await?);
             for name in needed.difference(&linked) {
                 tracing::error!(
                     file = name.file_name(),

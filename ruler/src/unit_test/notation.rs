@@ -2,7 +2,7 @@
 
 use crate::template::shortest;
 use m3_metric::histogram::{Buckets, SCHEMA_CUSTOM};
-use m3_metric::{Histogram, Labels, LabelsBuilder, MatchOp, ResetHint, STALE_NAN_BITS};
+use m3_metric::{Histogram, Labels, LabelsBuilder, MatchOp, ResetHint, STALE_NAN_BITS, btree};
 use m3_query::promql::{ParseError, parse_any_selector};
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
@@ -254,7 +254,7 @@ fn add(sum: &mut Histogram, more: &Histogram, sign: f64) -> Result<(), NotationE
     }
 
     for (side, more) in [(&mut sum.positive, &more.positive), (&mut sum.negative, &more.negative)] {
-        let mut counts: BTreeMap<i32, f64> = side.drain(..).collect();
+        let mut counts: BTreeMap<i32, f64> = btree::map(side.drain(..));
         for (index, count) in more {
             *counts.entry((index.saturating_sub(1) >> halvings) + 1).or_default() += count * sign;
         }

@@ -11,6 +11,7 @@ use m3_cluster::kv::{Change, Compare, Kv};
 use m3_cluster::limits::CAS_ATTEMPTS_MAX;
 use m3_io::time::{self, Monotonic};
 use m3_io::{Semaphore, boxed};
+use m3_metric::btree;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::cell::{Cell, RefCell};
@@ -157,10 +158,10 @@ impl Arbiter {
     pub async fn elections(&self) -> Vec<Election> {
         let listed = time::timeout(ETCD_WITHIN, self.copy().list(&self.store.prefix)).await;
         let listed = listed.ok().and_then(Result::ok).unwrap_or_default();
-        let mut all: BTreeMap<_, _> = listed
-            .iter()
-            .filter_map(|(key, stored)| Some((key.as_str(), Election::decode(&stored.value)?)))
-            .collect();
+        let mut all =
+            btree::map(listed.iter().filter_map(|(key, stored)| {
+                Some((key.as_str(), Election::decode(&stored.value)?))
+            }));
         let pairs = self.pairs.borrow();
 
         // The copy is behind while other nodes record for this one.

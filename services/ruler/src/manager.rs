@@ -21,6 +21,7 @@ use m3_io::budget::Share;
 use m3_io::time::Monotonic;
 use m3_io::{Notify, Semaphore, boxed, run_blocking, time};
 use m3_metric::Tenant;
+use m3_metric::btree;
 use m3_ruler::file::RuleKind;
 use m3_ruler::id::GroupId;
 use m3_ruler::index::RuleIndex;
@@ -250,7 +251,7 @@ impl Manager {
                 (key[prefix.len()..].to_owned(), stored.map(|stored| stored.value.to_vec()))
             });
             // Only the last change of a document counts.
-            let mut changes = Vec::from_iter(BTreeMap::from_iter(changes));
+            let mut changes = Vec::from_iter(btree::map(changes));
             // Small documents are loaded first, so that the largest fail if not all fit.
             changes.sort_by_key(|(_, stored)| stored.as_deref().map(store::decoded_bytes));
 

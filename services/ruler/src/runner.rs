@@ -7,6 +7,7 @@ mod turns;
 
 use crate::backend::{Environment, GroupBackend};
 use m3_io::{CoreId, Either, Notify, race, time, yield_now};
+use m3_metric::btree;
 use m3_ruler::compiled::CompiledGroup;
 use m3_ruler::group::{Counts, GroupState, Listing, Progress, Restored, RuleError, late_inputs};
 use m3_ruler::id::GroupId;
@@ -17,7 +18,6 @@ use m3_state::ruler::{RulerMessage, StatusRequest};
 use m3_status::problems::Topic;
 use m3_telemetry::GroupStats;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -111,9 +111,7 @@ impl LedGroup {
     async fn late_inputs(&self, turn_ms: i64) -> LateInputs {
         let read = async |wanted| {
             let message = |reply| NodeMessage::Ruler(Box::new(RulerMessage::Lags(wanted, reply)));
-            BTreeMap::from_iter(
-                self.env.core.port.call(CoreId::FIRST, message).await.unwrap_or_default(),
-            )
+            btree::map(self.env.core.port.call(CoreId::FIRST, message).await.unwrap_or_default())
         };
         Box::pin(late_inputs(&self.id, turn_ms, &self.backend(), read)).await
     }

@@ -3,6 +3,7 @@
 use crate::backend::{Context, Environment};
 use crate::runner::{End, LedGroup};
 use m3_io::{CoreId, Gate, Notify, boxed, panics, race, spawn, time, yield_now};
+use m3_metric::btree;
 use m3_ruler::compiled::CompiledGroup;
 use m3_ruler::group::Listing;
 use m3_ruler::id::GroupId;
@@ -104,7 +105,7 @@ impl Scheduler {
 
         // A group that is renamed or moves to another file must not resolve its alerts.
         let successors = LazyCell::new(|| {
-            BTreeSet::from_iter(groups.iter().map(|(id, group)| (group.rules_digest, &id.tenant)))
+            btree::set(groups.iter().map(|(id, group)| (group.rules_digest, &id.tenant)))
         });
         let mut moved = BTreeSet::new();
         for (id, led) in self.groups.borrow_mut().extract_if(.., |id, _| !own.contains(id)) {

@@ -16,6 +16,7 @@ use m3_http::client::Url;
 use m3_http::reply::JSON;
 use m3_io::Gone;
 use m3_metric::Tenant;
+use m3_metric::btree;
 use m3_query::promql::parse_selector;
 use m3_ruler::file::RuleKind;
 use m3_ruler::id::GroupId;
@@ -173,7 +174,7 @@ impl Manager {
         let all = self.alertmanagers.borrow();
         let list = |urls_of: fn(&Found) -> &[Url]| {
             let urls = all.iter().filter(|_| tenant.is_operator()).flat_map(urls_of);
-            let urls = BTreeSet::from_iter(urls.map(Url::to_string));
+            let urls = btree::set(urls.map(Url::to_string));
             Vec::from_iter(urls.iter().map(|url| json!({ "url": url })))
         };
         let data = json!({
@@ -268,7 +269,7 @@ impl Manager {
 
         let is_earlier =
             |id: &&GroupId| filter.token.as_ref().is_some_and(|token| digest(id) != *token);
-        let selected: BTreeSet<_> = named.skip_while(is_earlier).cloned().collect();
+        let selected = btree::set(named.skip_while(is_earlier).cloned());
         if filter.token.is_some() && selected.is_empty() {
             let why = "its group does not exist any more: begin with the first page";
             return Err(ApiError::bad_parameter("group_next_token", why));

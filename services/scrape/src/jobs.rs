@@ -8,6 +8,7 @@ use m3_config::scrape::Job;
 use m3_coordinator::relabel::RuleConfig;
 use m3_io::{Notify, time};
 use m3_metric::Labels;
+use m3_metric::btree;
 use m3_ruler::scraped;
 use m3_state::scrape::{Pool, Target};
 use std::cell::{Cell, Ref, RefCell};
@@ -146,7 +147,7 @@ impl RunningJobs {
     fn sources(&self) -> Vec<Rc<Source>> {
         let all = self.all();
         let distinct = all.values().flat_map(|job| &job.sources).map(|one| (one.number, one));
-        BTreeMap::from_iter(distinct).into_values().cloned().collect()
+        btree::map(distinct).into_values().cloned().collect()
     }
 
     /// Starts and stops jobs and their discoveries.
@@ -208,14 +209,14 @@ impl RunningJobs {
             self.by_name.borrow_mut().insert(name, job);
         }
 
-        let names = BTreeSet::from_iter(jobs.iter().map(|job| &job.name));
+        let names = btree::set(jobs.iter().map(|job| &job.name));
         let mut all = self.by_name.borrow_mut();
         for (name, gone) in all.extract_if(.., |name, _| !names.contains(name)) {
             news.touched.extend(gone.all_targets());
             self.env.set_problem(&format!("job {name}"), None);
         }
 
-        let used = BTreeSet::from_iter(all.values().flat_map(|job| &job.sources).map(Rc::as_ptr));
+        let used = btree::set(all.values().flat_map(|job| &job.sources).map(Rc::as_ptr));
         sources.iter().filter(|one| !used.contains(&Rc::as_ptr(one))).for_each(|one| one.stop());
         news.has_other_jobs = true;
     }

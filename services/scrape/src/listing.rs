@@ -10,6 +10,7 @@ use m3_http::api::scrape::ScrapeCall;
 use m3_http::client::Url;
 use m3_index::Matchers;
 use m3_metric::Labels;
+use m3_metric::btree;
 use m3_query::promql::parse_any_selector;
 use m3_state::scrape::{Pool, Target, TargetStatus};
 use serde::{Deserialize, Serialize};
@@ -191,7 +192,7 @@ impl Listing {
                 (statuses.contains_key(&target.id) || is_unowned) && seen.insert(target.id)
             };
             let listed = kept.iter().filter(is_listed).map(|one| (one.index, one.target.id));
-            let listed = BTreeMap::from_iter(listed);
+            let listed = btree::map(listed);
             if listed.is_empty() || self.bytes > BYTES_MAX {
                 continue;
             }

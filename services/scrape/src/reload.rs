@@ -8,6 +8,7 @@ use m3_config::scrape::Jobs;
 use m3_config::watch::{Rejection, WatchedFile, poll_file};
 use m3_io::external::{self, FILE_TIMEOUT};
 use m3_io::{Notify, Semaphore};
+use m3_metric::btree;
 use serde_json::Value as Json;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -125,7 +126,7 @@ impl JobFiles {
         self.nonempty_files.replace(texts.keys().filter(has_contents).cloned().collect());
 
         let at_start = self.at_start.get_or_init(|| others.clone());
-        let keys = BTreeSet::from_iter(at_start.keys().chain(others.keys()).map(String::as_str));
+        let keys = btree::set(at_start.keys().chain(others.keys()).map(String::as_str));
         let differing =
             Vec::from_iter(keys.into_iter().filter(|key| at_start.get(*key) != others.get(*key)));
         let node = &self.env.config().host.id;

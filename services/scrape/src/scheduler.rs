@@ -9,6 +9,7 @@ use crate::queue::Queue;
 use crate::runner::{Handle, Runner};
 use m3_coordinator::rpc::{FetchTarget, FetchedTarget, RpcError};
 use m3_io::{CoreId, Notify, boxed, in_slices, race, spawn};
+use m3_metric::btree;
 use m3_metric::slices;
 use m3_ruler::scraped::Scraping;
 use m3_state::scrape::{Assignment, ScrapeMessage, Target, TargetStatus};
@@ -140,9 +141,8 @@ impl Scheduler {
     #[must_use]
     pub fn stats(&self) -> ScrapingStats {
         let pools = self.env.pools.borrow();
-        let mut pools = BTreeMap::from_iter(
-            pools.iter().map(|(job, pool)| (job.clone(), *pool.stats.borrow())),
-        );
+        let mut pools =
+            btree::map(pools.iter().map(|(job, pool)| (job.clone(), *pool.stats.borrow())));
         for (id, handle) in self.runners.borrow().iter() {
             if let Some(stats) =
                 self.env.owned(*id).and_then(|target| pools.get_mut(&target.pool.job.name))

@@ -7,7 +7,7 @@ use m3_formats::scrape::Options;
 use m3_http::client::{Url, escape};
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::promql_duration::{parse_ms, write_ms};
-use m3_metric::{LabelError, Labels};
+use m3_metric::{LabelError, Labels, btree};
 use m3_state::scrape::{Pool, Target};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -66,7 +66,7 @@ fn default_labels(job: &Job) -> BTreeMap<String, String> {
         (CLASSIC, job.options.keeps_classic_histograms.to_string()),
         (CONVERTED, job.options.converts_classic_histograms.to_string()),
     ];
-    let mut all = BTreeMap::from_iter(defaults.map(|(name, value)| (name.to_owned(), value)));
+    let mut all = btree::map(defaults.map(|(name, value)| (name.to_owned(), value)));
     all.extend(
         job.params
             .iter()

@@ -5,6 +5,7 @@
 //! recorded again for a while.
 
 use m3_io::time::{self, Monotonic};
+use m3_metric::btree;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -171,8 +172,8 @@ impl Problems {
 
 /// The problems of several cores or nodes, each once.
 pub fn merged<'a>(all: impl IntoIterator<Item = &'a Problem>) -> Vec<Problem> {
-    let distinct: BTreeMap<_, _> =
-        all.into_iter().map(|problem| ((problem.topic, &problem.subject), problem)).collect();
+    let distinct =
+        btree::map(all.into_iter().map(|problem| ((problem.topic, &problem.subject), problem)));
     distinct.into_values().cloned().collect()
 }
 

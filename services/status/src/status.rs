@@ -15,6 +15,7 @@ use m3_cluster::Service;
 use m3_cluster::placement::ShardState;
 use m3_cluster::topology::Topology;
 use m3_coordinator::rpc::RpcError;
+use m3_metric::btree;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -336,7 +337,7 @@ impl Status {
 
     fn coverage(&self, topology: &Topology) -> Coverage {
         let mut shards = Coverage::default();
-        let moving: BTreeSet<u32> = topology.moves().iter().map(|one| one.shard).collect();
+        let moving: BTreeSet<u32> = btree::set(topology.moves().iter().map(|one| one.shard));
 
         for shard in 0..topology.shard_count() {
             // A freeze lasts a moment and loses no replica, so it does not count here.
@@ -387,7 +388,7 @@ impl Status {
     pub fn name_avoided(&mut self, own: Option<&Report>) {
         let reports = self.nodes.iter().filter_map(|node| node.report.as_ref()).chain(own);
         let avoided = reports.flat_map(|report| &report.avoided).filter(|(id, _)| self.is_up(id));
-        for (id, why) in BTreeMap::from_iter(avoided) {
+        for (id, why) in btree::map(avoided) {
             self.problems.push(format!("reads avoid node {id}: {why}"));
         }
     }

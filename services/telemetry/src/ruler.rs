@@ -3,6 +3,7 @@
 
 use super::exposition::{COUNTER, Exposition, GAUGE};
 use super::scrape::Scrape;
+use m3_metric::btree;
 use m3_ruler::id::GroupId;
 use std::collections::BTreeMap;
 
@@ -156,7 +157,7 @@ pub(super) fn rules(text: &mut Exposition, s: &Scrape<'_>) {
     text.gauge("m3ring_rule_files_are_good", help, f64::from(is_good));
 
     let groups = s.cores.iter().flat_map(|core| &core.ruler.groups);
-    let groups: BTreeMap<_, _> = groups.map(|(id, stats)| (label_of(id), stats)).collect();
+    let groups = btree::map(groups.map(|(id, stats)| (label_of(id), stats)));
     for (kind, name, help, value) in OF_GROUPS {
         let samples = groups.iter().map(|(label, stats)| ([label], value(stats)));
         text.family(kind, name, ["rule_group"], help, samples);

@@ -6,6 +6,7 @@ use crate::commitlog::Payload;
 use crate::stamps::DeletionScope;
 use m3_index::{Matchers, Postings};
 use m3_metric::SeriesOrdinal;
+use m3_metric::btree;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -111,7 +112,7 @@ impl NamespaceStore {
     fn set_idle_where_empty(&mut self, series: u32) {
         let late = self.late.iter().flat_map(|late| late.times(series));
         let late = late.map(|ts_ns| self.blocks.number_of(ts_ns));
-        let left: BTreeSet<i32> = self.table.cold(series).blocks().chain(late).collect();
+        let left: BTreeSet<i32> = btree::set(self.table.cold(series).blocks().chain(late));
         for (_, postings) in self.active.iter_mut().filter(|(block, _)| !left.contains(block)) {
             postings.remove(std::iter::once(SeriesOrdinal(series)));
         }

@@ -15,7 +15,7 @@ use crate::periods::PERIOD_MAX;
 use crate::volumes::BLOCKS_DIR;
 use m3_io::file;
 use m3_io::{CoreId, boxed};
-use m3_metric::{NamespaceId, Timestamp};
+use m3_metric::{NamespaceId, Timestamp, btree};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -148,7 +148,7 @@ fn missing(
     }
 
     let named: BTreeSet<NamespaceFile> =
-        registers.iter().flat_map(|history| history.register.files.iter().copied()).collect();
+        btree::set(registers.iter().flat_map(|history| history.register.files.iter().copied()));
     let look = Checker { found, named: &named };
     let mut missing = BTreeSet::new();
     for history in &registers {

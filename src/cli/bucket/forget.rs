@@ -8,8 +8,8 @@ use m3_bucket::claim::{self, HolderKind, StoredClaim};
 use m3_bucket::status::ClaimStatus;
 use m3_bucket::store::ObjectStore;
 use m3_io::time;
+use m3_metric::btree;
 use m3_shard::block::ObjectId;
-use std::collections::BTreeSet;
 
 pub(in crate::cli) fn forget(invocation: &Invocation) -> Outcome {
     let config = invocation.config()?;
@@ -56,8 +56,8 @@ fn reason_to_keep(claims: &[StoredClaim], keys: &[String]) -> Option<String> {
         return Some(format!("the backup {name} cannot be restored without its objects"));
     }
 
-    let needed: BTreeSet<_> = kept.iter().flat_map(|one| &one.claim.objects).collect();
-    let objects: BTreeSet<_> = removed.iter().flat_map(|one| &one.claim.objects).collect();
+    let needed = btree::set(kept.iter().flat_map(|one| &one.claim.objects));
+    let objects = btree::set(removed.iter().flat_map(|one| &one.claim.objects));
     let unclaimed = objects.difference(&needed).count();
     let deletes = (unclaimed > 0).then(|| {
         format!(

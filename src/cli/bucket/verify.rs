@@ -9,6 +9,7 @@ use m3_bucket::claim::{self, HolderKind};
 use m3_bucket::status::Phase;
 use m3_bucket::store::ObjectStore;
 use m3_io::try_join_all;
+use m3_metric::btree;
 use m3_s3::client::{Client, Urgency};
 use m3_shard::block::{ObjectId, ObjectRef, RandomId, stub};
 use std::collections::{BTreeMap, BTreeSet};
@@ -82,9 +83,9 @@ async fn try_requests(client: &Client) -> Result<(), Box<dyn std::error::Error>>
 async fn verify_store(store: &Rc<ObjectStore>, folder: RandomId) -> Result<bool, BucketError> {
     let claims = claim::read_all(store.client(), folder).await?;
     let listed = store.client().list(&format!("{folder}/objects")).await?.into_iter();
-    let lengths: BTreeMap<ObjectId, u64> = listed
-        .filter_map(|one| Some((ObjectId { store: folder, id: one.name.parse().ok()? }, one.bytes)))
-        .collect();
+    let lengths: BTreeMap<ObjectId, u64> = btree::map(listed.filter_map(|one| {
+        Some((ObjectId { store: folder, id: one.name.parse().ok()? }, one.bytes))
+    }));
 
     // A node's claim also names its running uploads, which are not there yet.
     let mut wanted = BTreeSet::new();

@@ -14,9 +14,9 @@ use m3_cluster::placement::{Instance, REPLICAS_DEFAULT, SHARDS_DEFAULT};
 use m3_io::helper;
 use m3_io::time::{self, Monotonic};
 use m3_metric::ErrorCode;
+use m3_metric::btree;
 use m3_s3::{FailureCause, RequestError};
 use serde_json::{Map, Value, json};
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 const NAME: &str = "default";
@@ -80,7 +80,7 @@ pub(in crate::cli) fn init(invocation: &Invocation) -> Outcome {
     // Only a repeated command may go on. Any other cluster may have samples that it keeps forever.
     let may_expire = existing.is_some_and(|existing| {
         let ids = existing["placement"]["instances"].as_object().into_iter().flat_map(Map::keys);
-        let given: BTreeSet<_> = instances.iter().map(|one| &one.id).collect();
+        let given = btree::set(instances.iter().map(|one| &one.id));
         !invocation.has("retention") || given != ids.collect()
     });
     let response = client.send(NAMESPACES, None, "get the namespaces")?;

@@ -2,6 +2,7 @@
 
 use crate::cli::format::{size, table};
 use m3_cluster::placement::{Instance, Placement, ShardState};
+use m3_metric::btree;
 use m3_status::status::Status;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,7 +69,7 @@ impl Moves {
     pub(super) fn keep_pending(&mut self, later: &Placement) {
         let is_finished = |one: &&Move| one.state_in(later) == Some(ShardState::Available);
         let finished: BTreeSet<u32> =
-            self.0.iter().filter(is_finished).map(|one| one.shard).collect();
+            btree::set(self.0.iter().filter(is_finished).map(|one| one.shard));
         self.0.retain(|one| one.state_in(later) == Some(ShardState::Initializing));
         if later.is_mirrored {
             self.0

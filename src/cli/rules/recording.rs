@@ -3,7 +3,7 @@
 
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::value::{Series, Value};
-use m3_metric::{Histogram, Labels, MatchOp, STALE_NAN_BITS};
+use m3_metric::{Histogram, Labels, MatchOp, STALE_NAN_BITS, btree};
 use m3_query::promql;
 use m3_ruler::file::{Group, Rule};
 use std::collections::{BTreeMap, BTreeSet};
@@ -90,7 +90,7 @@ impl Recording {
             return Err(RecordingError::Limit(self.limit));
         }
 
-        let before: BTreeSet<Labels> = self.present.drain(..).collect();
+        let before: BTreeSet<Labels> = btree::set(self.present.drain(..));
         for labels in &before {
             all.entry(labels.clone()).or_default();
         }

@@ -11,7 +11,7 @@ use m3_dbnode::retention::{Class, FreedUntil, Holds, Policy, TenantRetentions};
 use m3_dbnode::storage::Expiry;
 use m3_io::mesh::Port;
 use m3_io::time;
-use m3_metric::{NamespaceId, Span};
+use m3_metric::{NamespaceId, Span, btree};
 use m3_state::message::NodeMessage;
 use serde::Deserialize;
 use serde_json::json;
@@ -86,7 +86,7 @@ pub(super) async fn assume_downsampled(
     kv: &dyn Kv,
     numbers: impl Iterator<Item = u32>,
 ) -> Result<(), Error> {
-    let downsampled = BTreeMap::from_iter(numbers.map(|number| (number, time::wall_ns())));
+    let downsampled = btree::map(numbers.map(|number| (number, time::wall_ns())));
     let mut document = json!(Policy::default());
     document["downsampled"] = json!(downsampled);
 

@@ -12,7 +12,7 @@ use m3_dbnode::downsample::DirtyRecord;
 use m3_dbnode::request::{FindExemplars, StoreExemplars};
 use m3_io::time;
 use m3_metric::wire::WireError;
-use m3_metric::{SeriesExemplar, SeriesExemplars, Span, Timestamp};
+use m3_metric::{SeriesExemplar, SeriesExemplars, Span, Timestamp, btree};
 use m3_shard::exemplars::LateExemplarPolicy;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -63,7 +63,8 @@ impl Replica {
         }
 
         let joining = copied.status.borrow().shards;
-        let shards: BTreeSet<u32> = sources.iter().flat_map(|(_, shards)| shards.iter()).collect();
+        let shards: BTreeSet<u32> =
+            btree::set(sources.iter().flat_map(|(_, shards)| shards.iter()));
         if copied.exemplars_ms.get().is_none() && shards.len() == joining as usize {
             copied.exemplars_ms.set(Some(now_ms));
         }

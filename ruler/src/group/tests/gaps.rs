@@ -165,7 +165,7 @@ fn a_selector_with_an_offset_meets_the_gap_later() {
 fn a_job_without_targets_so_far_has_the_gap_of_its_earlier_ones() {
     let mut world = scraped(&[&of("up", "a", "1x3")], 11);
     let labels = Labels::from_pairs([("job", "j")]).unwrap();
-    let undiscovered = Target { labels, timeout_ms: 2 * MINUTE, ..target("a") };
+    let undiscovered = Target { labels: labels.into(), timeout_ms: 2 * MINUTE, ..target("a") };
     set_targets(&mut world, [undiscovered]);
     assert_eq!(world.run(&aligned("{alert: A, expr: 'absent(up)'}"), 3..15), "14+A");
 }
@@ -376,7 +376,8 @@ fn a_slow_job_does_not_delay_a_rule_with_a_selector_without_series() {
     for (edited_ms, first) in [(0, "5+Da"), (since_ms, "7+Da")] {
         let mut world = scraped(&[&of("up", "a", "0x20")], 0);
         let labels = labels.clone();
-        let slow = Target { labels, since_ms, interval_ms: 10 * MINUTE, ..target("s") };
+        let slow =
+            Target { labels: labels.into(), since_ms, interval_ms: 10 * MINUTE, ..target("s") };
         set_targets(&mut world, [target("a"), slow]);
         let group = indexed(&mut world, keys, edited_ms);
         assert!(world.run(&group, 5..9).starts_with(first), "{edited_ms}");

@@ -8,6 +8,7 @@ use crate::ClusterView;
 use m3_cluster::topology::Topology;
 use m3_coordinator::jobs::{ResolutionStats, WindowStats};
 use m3_metric::Timestamp;
+use m3_metric::btree;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -136,7 +137,7 @@ impl Status {
             }
         };
 
-        let ids: BTreeSet<u32> = view.shard_sets.values().copied().collect();
+        let ids: BTreeSet<u32> = btree::set(view.shard_sets.values().copied());
         Downsampling {
             side,
             leader: self.leader(view, is_on_side).map(str::to_owned),

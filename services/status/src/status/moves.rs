@@ -7,6 +7,7 @@ use super::{Role, State, Status};
 use crate::progress::{Phase, Progress};
 use m3_cluster::Service;
 use m3_cluster::topology::{Move, Topology};
+use m3_metric::btree;
 use m3_metric::time::NS_PER_S;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,7 +62,7 @@ impl Status {
                 Some(report) => report.joining.clone().unwrap_or_default(),
                 None => Progress { phase: Phase::Unreachable, ..Progress::default() },
             };
-            let sources: BTreeSet<&str> = moves.iter().map(|one| &*one.source).collect();
+            let sources: BTreeSet<&str> = btree::set(moves.iter().map(|one| &*one.source));
             let cause = self.why_stuck((service, topology), (instance, &moves), &progress, now_ns);
 
             MoveReport {
