@@ -102,7 +102,8 @@ impl RuleSet {
         self.mapping.is_empty() && self.rollup.is_empty() && self.automatic.is_empty()
     }
 
-    /// The widest [`Reach`] of any series.
+    /// How many later windows a sample can affect under any of the rollup rules: none, the next one
+    /// as for a rate, or all as for a running sum.
     #[must_use]
     pub fn reach(&self) -> Reach {
         Reach::of(self.rollup.iter().flat_map(|rule| transforms_of(&rule.steps)))

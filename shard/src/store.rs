@@ -197,8 +197,9 @@ impl CoreStore {
         Ok(last_epoch)
     }
 
-    /// Removes the replayed samples that a replica's tombstones cover. [`Self::find_volumes`] calls
-    /// this too, so it is needed only for samples that are replayed afterwards.
+    /// On a node of a cluster, removes deleted samples that the replay has brought back, by the
+    /// node's own tombstones. [`Self::find_volumes`] calls this too, so it is needed only for
+    /// samples that are replayed afterwards.
     ///
     /// # Errors
     /// If memory is corrupt.

@@ -246,7 +246,8 @@ impl Catalog {
     }
 
     /// The aggregated namespaces that have samples in the part of `range_ms` for which raw samples
-    /// are missing: before `raw_from_ns`, or where an earlier retention has freed the raw samples.
+    /// are missing: before `raw_from_ns`, or where they were deleted under a shorter retention that
+    /// has been raised since.
     #[must_use]
     pub fn with_older_samples(
         &self,

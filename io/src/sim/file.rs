@@ -60,7 +60,7 @@ impl SimFile {
         }
     }
 
-    /// Appends to `buf` at most `most` bytes from `offset`; sometimes fewer than the file has.
+    /// Appends to `buf` at most `most` bytes from the offset `at`. It simulates short reads too.
     pub(crate) async fn read(&self, buf: &mut Vec<u8>, most: usize, at: u64) -> io::Result<usize> {
         self.world.take(1_000, 200_000).await;
         self.world.may_read()?;

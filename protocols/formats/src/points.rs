@@ -61,7 +61,8 @@ impl Points {
         self.starts.push(PointStart { sample, is_point: false });
     }
 
-    /// The number of points that have samples at these positions.
+    /// The number of points to which the samples at these positions belong. For example, all
+    /// buckets of one OTLP histogram belong to one point.
     pub(crate) fn count(&self, samples: impl ExactSizeIterator<Item = usize>) -> u64 {
         if self.starts.is_empty() {
             return samples.len() as u64;

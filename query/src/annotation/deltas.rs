@@ -62,9 +62,10 @@ impl Annotations {
         self.info(&format!("{PREFIX}{}{}", quote(metric), note.text()), pos);
     }
 
-    /// Moves the annotations about deltas from a `partial` result into `self`. Each
-    /// [`DeltaNote::Read`] marker is replaced by the note that `of_read` returns, or is dropped if
-    /// that is `None`.
+    /// Moves the annotations about deltas from a `partial` result into `self`.
+    /// [`DeltaNote::Read`] says only that deltas were read as plain samples. Whether the user must
+    /// be warned of that depends on the rest of the query, so it is replaced by the note that
+    /// `of_read` returns, or is dropped if that is `None`.
     pub(crate) fn take_deltas(
         &mut self,
         partial: &mut Self,

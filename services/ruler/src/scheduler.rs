@@ -151,8 +151,8 @@ impl Scheduler {
         found
     }
 
-    /// The lags of the `wanted` groups, as far as this core evaluates them and has restored their
-    /// state.
+    /// For each of the `wanted` groups, the rules whose recorded results are behind, as after an
+    /// outage. A group is left out unless this core evaluates it and has restored its state.
     #[boxed]
     pub async fn lags(&self, wanted: BTreeSet<GroupId>) -> GroupLags {
         let mut found = Vec::new();

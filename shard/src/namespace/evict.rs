@@ -221,7 +221,8 @@ impl NamespaceStore {
         self.eviction.as_ref().is_some_and(|eviction| eviction.left.is_empty())
     }
 
-    /// The current ordinal of `series`, unless it was evicted.
+    /// The ordinal that `series` has now, since an eviction gives the active series new ordinals.
+    /// `None` if the series was evicted.
     #[must_use]
     pub(crate) fn current(&self, series: u32) -> Option<u32> {
         self.table.current(series)

@@ -37,7 +37,7 @@ impl SeriesSize {
         self.count * SERIES_BYTES + self.label_bytes
     }
 
-    /// About the memory that adding and flushing them takes, if they share no label.
+    /// Estimates the memory for adding and flushing these series, if none of their labels is known.
     #[must_use]
     pub const fn bytes_as_new(self) -> u64 {
         self.count * (SERIES_BYTES + ORDER_BYTES + FIRST_FLUSH_BYTES)

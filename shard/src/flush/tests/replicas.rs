@@ -280,8 +280,8 @@ fn replicas_converge_in_any_order_of_arrival() {
         let mut random = Random::new("the_order_of_arrival");
         let flusher = flusher();
 
-        // With 600 distinct timestamps, there are enough out-of-order samples to be folded in
-        // memory.
+        // With 600 distinct timestamps, there are enough out-of-order samples that they are merged
+        // into the series' compressed streams before a flush.
         for times in [4, 10, 10, 30, 30, 600] {
             let events: Vec<_> = (0..25).map(|_| event(&mut random, times, false)).collect();
             let mut replica = Replica::start(TempDir::in_memory("replica")).await;
