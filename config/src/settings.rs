@@ -260,8 +260,8 @@ pub static SETTINGS: &[Setting] = settings! {
     /// Rate limit for uploads, rewrites and downloads of objects; 0 means no limit.
     "blocks.bucket.bytesPerSecond", flag "blocks.bucket.bytesPerSecond" =>
         Rate(bucket.bytes_per_second, 0, 1 << 40);
-    /// How long an object stays in the bucket after garbage collection has found that no node and
-    /// no backup needs it.
+    /// How long a file (object) stays in the bucket after garbage collection has found that no
+    /// node and no backup needs it.
     "blocks.bucket.deleteAfter", flag "blocks.bucket.deleteAfter" =>
         Duration(bucket.delete_after, SECOND, CENTURY);
     /// Destination of scheduled backups: a directory or s3://BUCKET/PREFIX, with credentials found
@@ -456,8 +456,8 @@ pub static SETTINGS: &[Setting] = settings! {
     "coordinator.carbon.aggregateNamespacesAllData" => Flag(graphite.has_all_data);
     /// Whether a backslash in a string of a Graphite target escapes any character, not only quotes.
     "coordinator.carbon.compileEscapeAllNotOnlyQuotes" => Flag(graphite.engine.escape_all);
-    /// Whether Graphite's find lists a node that is both a leaf and a branch twice, instead of only
-    /// as a branch.
+    /// Whether Graphite's find lists a path twice if the path is both a leaf and a branch. If
+    /// false, the path is listed only as a branch.
     "coordinator.carbon.findResultsIncludeBothExpandableAndLeaf" => Flag(graphite.finds_both);
     /// Whether a Graphite series begins with the step that contains the query's from time, instead
     /// of the next step.
@@ -679,8 +679,8 @@ pub static SETTINGS: &[Setting] = settings! {
         client.read_level,
         &["none", "one", "unstrict_majority", "majority", "unstrict_all", "all"]
     );
-    /// When a query also reads the samples of a second replica: with journal only if the first
-    /// replica may lack some, and with raw always.
+    /// When a query also reads the samples of a second replica. With the value journal it does so
+    /// only if the first replica may lack some samples, and with the value raw it always does.
     "db.client.readMerge" => OneOf(client.read_merge, &["journal", "raw"]);
     /// How long a write waits for the replicas on other nodes.
     "db.client.writeTimeout" => Duration(client.write_timeout, MILLISECOND, DAY);
@@ -698,7 +698,8 @@ pub static SETTINGS: &[Setting] = settings! {
     "db.repair.throttle" => Duration(repair.throttle, Duration::ZERO, EVER);
     /// Rate limit for fetching missing data from other replicas; 0 means no limit.
     "db.bootstrap.peers.streamBytesPerSecondMax" => Rate(repair.rate_max, 0, 1 << 40);
-    /// Where the node gets its ID, by which the placement names it.
+    /// Where the node gets its ID. The placement, which assigns a cluster's shards to nodes, names
+    /// the node by that ID.
     "db.hostID.resolver" => OneOf(host.resolver, &["config", "hostname", "environment", "file"]);
     /// The node's ID, if db.hostID.resolver is config.
     "db.hostID.value" => Text(host.id);

@@ -31,9 +31,9 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "exponentialMovingAverage",
         Group::Calculate,
-        "An average in which each new value has the weight 2 / (windowSize + 1), where an \
-         interval counts in seconds. It starts from the plain average of the window before the \
-         range.",
+        "An average in which each new value has the weight 2 / (windowSize + 1). If windowSize is \
+         a duration, its number of seconds is used, as in 300 for 5min. The average starts from \
+         the plain average of the window before the range.",
         &[SERIES_LIST, WINDOW_SIZE],
         |call| Box::pin(exponential(call)),
     )

@@ -20,7 +20,7 @@ pub(super) fn bucket(text: &mut Exposition, s: &Scrape<'_>) {
     of_cores(COUNTER, "m3ring_bucket_hedged_requests_total", help, |sum| sum.requests.hedges);
     let help = "Pieces of objects, of 64 KiB each, that queries found in the disk cache.";
     of_cores(COUNTER, "m3ring_bucket_cache_hits_total", help, |sum| sum.cache_hits);
-    let help = "Pieces of objects that queries had to read from the bucket.";
+    let help = "Pieces of objects, of 64 KiB each, that queries had to read from the bucket.";
     of_cores(COUNTER, "m3ring_bucket_cache_misses_total", help, |sum| sum.cache_misses);
     let help = "Size of the disk cache of the bucket.";
     of_cores(GAUGE, "m3ring_bucket_cache_bytes", help, |sum| sum.cache_bytes);

@@ -16,7 +16,10 @@ pub fn lost_files(cores: &[CoreStats]) -> usize {
 
 pub(super) fn membership(text: &mut Exposition, s: &Scrape<'_>) {
     let Some(state) = s.cores.iter().find_map(|core| core.cluster) else { return };
-    let help = "Whether the node is a full member of its cluster. If not, /ready gives the reason.";
+    let help = "Whether the node is a full member of its cluster. It is 0, for example, while the \
+                placement (the list of nodes and their shards) does not list the node, or while \
+                the node copies data that it has lost from other replicas. /ready then gives the \
+                reason.";
     text.gauge("m3ring_cluster_is_member", help, f64::from(state.is_full_member));
 
     let has_loss = state.has_unrecovered_loss || lost_files(s.cores) > 0;
@@ -41,11 +44,17 @@ pub(super) fn election(text: &mut Exposition, s: &Scrape<'_>) {
     let Some(core) = s.cores.iter().find(|core| core.cluster.is_some()) else { return };
     let ElectionStats { shard_set, is_leader, terms, .. } = core.election;
     let name = shard_set.map(|id| id.map_or("storage".to_owned(), |id| id.to_string()));
-    let help = "Whether the node is the elected leader of the storage nodes, or on an aggregator \
-                of its shard set. Only nodes that take part in an election have this metric.";
+    let help = "Whether the node is the elected leader of downsampling: among the storage nodes, \
+                or on an aggregator among the aggregators with equal shards (its shard set). Only \
+                nodes that take part in an election have this metric.";
     let own = name.map(|name| ([name], f64::from(is_leader)));
     text.family(GAUGE, "m3ring_election_is_leader", ["shard_set"], help, own);
-    text.counter("m3ring_election_terms_total", "How often the node was elected leader.", terms);
+    text.counter(
+        "m3ring_election_terms_total",
+        "Times that the node was elected leader of \
+                                                 downsampling.",
+        terms,
+    );
 }
 
 pub(super) fn moves(text: &mut Exposition, s: &Scrape<'_>) {
@@ -53,18 +62,20 @@ pub(super) fn moves(text: &mut Exposition, s: &Scrape<'_>) {
     let PlacementStats { me, topology, replication_factor, progress } = placement;
     let help = "How many storage nodes have each shard, according to the placement.";
     text.gauge("m3ring_cluster_replication_factor", help, f64::from(*replication_factor));
-    let help = "The placement's epoch, which is the Unix time of the last step of a shard move; 0 \
-                before the first.";
+    let help = "The version (epoch) of the placement, which assigns shards to nodes. It is the \
+                Unix time of the last step of a shard move, or 0 if no shard has moved yet.";
     text.gauge("m3ring_cluster_epoch_seconds", help, topology.epoch() as f64 / 1e9);
     let ShardCounts { available, initializing, leaving } = ShardCounts::of(topology, me);
     let states = [("available", available), ("initializing", initializing), ("leaving", leaving)];
     let states = states.map(|(state, count)| (state, u64::from(count)));
-    let help = "The node's shards by their state: available, initializing or leaving.";
+    let help = "The node's shards, by state: available, initializing (moving to the node) or \
+                leaving (moving to another node).";
     text.by(GAUGE, "m3ring_cluster_shards", "state", help, &states);
     let help = "Shards of the cluster that are moving.";
     text.gauge("m3ring_cluster_moving_shards", help, topology.moves().len() as f64);
     let frozen = topology.moves().iter().filter_map(|one| one.frozen_at).count();
-    let help = "Shards of the cluster that are frozen for the last step of their move.";
+    let help = "Shards of the cluster that are frozen: in the last step of a move, the old node \
+                has stopped serving the shard, and the new node fetches the last samples.";
     text.gauge("m3ring_cluster_frozen_shards", help, frozen as f64);
     let mut incoming: BTreeMap<[&str; 1], f64> =
         topology.instances().filter(|id| *id != me).map(|id| ([&**id], 0.0)).collect();
@@ -77,19 +88,23 @@ pub(super) fn moves(text: &mut Exposition, s: &Scrape<'_>) {
     let all = || s.cores.iter().filter_map(|core| core.anti_entropy.as_ref());
     let Some(moves) = all().next().map(|first| &first.moves) else { return };
     let help = "Bytes of block files that the node copied from other nodes, to take over shards \
-                or to bootstrap.";
+                or to recover data that it had lost (bootstrap).";
     text.counter("m3ring_move_file_bytes_total", help, all().map(|core| core.file_bytes).sum());
     let left: u64 = all().map(|core| core.file_bytes_left).sum();
     let help = "An estimate of the bytes of block files that the node has yet to copy.";
     text.gauge("m3ring_move_remaining_bytes", help, left as f64);
     let stalled_s = progress.as_ref().map_or(0, |of| of.stalled_seconds);
-    let help = "How long the shard moves to the node have made no progress; 0 without any.";
+    let help = "How long the shard moves to the node have made no progress; 0 if no shard is \
+                moving to it.";
     text.gauge("m3ring_move_stalled_seconds", help, stalled_s as f64);
     let help = "Shards that the node has taken over.";
     text.counter("m3ring_move_finished_shards_total", help, moves.finished_shards);
-    let help = "How often the node has frozen shards to take them over.";
+    let help = "Freezes of shards that move to this node. A freeze is the normal last step of a \
+                move, in which the old node stops serving the shards for a few seconds. Requests \
+                wait only if the other replicas are too few for their consistency level.";
     text.counter("m3ring_move_freezes_total", help, moves.freezes);
-    let help = "The duration of the node's last freeze of shards.";
+    let help = "Duration of the last freeze of shards that moved to this node, which is the time \
+                in which neither the old node nor this node served them.";
     text.gauge("m3ring_move_last_freeze_seconds", help, moves.last_freeze.as_secs_f64());
 }
 
@@ -110,8 +125,8 @@ pub(super) fn links(text: &mut Exposition, s: &Scrape<'_>) {
     text.family(GAUGE, "m3ring_peer_up", ["peer"], help, up);
 
     let avoided = all.clone().map(|one| ([&*one.node], f64::from(one.is_avoided)));
-    let help = "Whether reads avoid a peer that is up, since it is slow or fails. m3ring cluster \
-                status gives the reason.";
+    let help = "Whether reads avoid a peer because that peer is slow or fails, although it is up. \
+                m3ring cluster status gives the reason.";
     text.family(GAUGE, "m3ring_peer_avoided", ["peer"], help, avoided);
 
     let offsets = all.filter_map(|one| Some(([&*one.node], one.clock_offset_s?)));
@@ -121,7 +136,8 @@ pub(super) fn links(text: &mut Exposition, s: &Scrape<'_>) {
     let out = |of: fn(&LinkCounts) -> u64| peers.iter().map(|(out, _)| of(out)).sum::<u64>();
     let into = |of: fn(&ListenerCounts) -> u64| peers.iter().map(|(_, into)| of(into)).sum::<u64>();
     let up = [("out", out(|c| c.up as u64)), ("in", into(|c| c.up as u64))];
-    let help = "Open connections with peers, by direction: out or in.";
+    let help = "Open connections with other nodes of the cluster, by direction: out if this node \
+                opened the connection, otherwise in.";
     text.by(GAUGE, "m3ring_links", "direction", help, &up);
 
     let held = [("out", out(|c| c.held_bytes as u64)), ("in", into(|c| c.held_bytes as u64))];
@@ -157,8 +173,9 @@ pub(super) fn links(text: &mut Exposition, s: &Scrape<'_>) {
         ("stopped", ended(|ends| ends.stopped)),
     ];
 
-    let help = "Connections with peers that ended, by reason: closed or dismissed by the peer, \
-                silent (timeout), broken (corrupt data), or stopped by this node.";
+    let help = "Connections with peers that ended, by reason: closed (by the peer), dismissed \
+                (closed by the peer with a stated reason), silent (timeout), broken (corrupt \
+                data), or stopped (by this node).";
     text.by(COUNTER, "m3ring_links_ended_total", "reason", help, &reasons);
 }
 
@@ -189,7 +206,7 @@ pub(super) fn repair(text: &mut Exposition, s: &Scrape<'_>) {
 
     let help = "Bytes of series data that the node fetched from other replicas.";
     text.counter("m3ring_repair_series_bytes_total", help, sum(|c| c.pulled_bytes));
-    let help = "Bytes of series digests that the node sent to other replicas to find missing \
+    let help = "Bytes of checksums of series that the node sent to other replicas to find missing \
                 samples.";
     text.counter("m3ring_repair_digest_bytes_total", help, sum(|c| c.digest_bytes));
 

@@ -102,7 +102,8 @@ fn process(text: &mut Exposition, s: &Scrape<'_>) {
     let failures = jobs().map(|(name, job)| ([name], job.failures as f64));
     text.family(COUNTER, "m3ring_task_failures_total", ["task"], help, failures);
 
-    let help = "Messages waiting in a worker thread's inbox.";
+    let help = "Messages from other threads of the node that wait for a worker thread to process \
+                them.";
     text.family(GAUGE, "m3ring_mesh_backlog", ["core"], help, per_core(|c| c.backlog));
 
     let usage = m3_io::process::usage();
@@ -367,8 +368,10 @@ fn hidden(text: &mut Exposition, s: &Scrape<'_>) {
 fn retention_rules(text: &mut Exposition, s: &Scrape<'_>) {
     let rules = s.catalog.retention_policy().rules.len();
     text.gauge("m3ring_retention_rules", "Retention rules in force.", rules as f64);
-    let help = "Whether a configured change of retention by selector or tenant is waiting to take \
-                effect.";
+    let help = "Whether a change of retention rules or of tenants' retentions is waiting to take \
+                effect. Either it would hide over half of the data and needs POST \
+                /api/v1/retention/force, or a node of the cluster is down or runs an earlier \
+                release. The server log says which.";
     let is_pending = s.catalog.wanted_retention.is_some();
     text.gauge("m3ring_retention_change_pending", help, f64::from(is_pending));
 
@@ -539,7 +542,8 @@ fn downsampling(text: &mut Exposition, s: &Scrape<'_>) {
     let is_leader = s.cores.iter().any(|core| core.windows.is_leader);
     let help = "Whether the node was the downsampling leader when windows were last due.";
     text.gauge("m3ring_downsample_is_leader", help, f64::from(is_leader));
-    let help = "Samples that a drop rule kept out of the unaggregated namespace.";
+    let help = "Samples that were not stored as raw samples, because a downsampling rule drops \
+                their series.";
     text.counter("m3ring_downsample_dropped_samples_total", help, sum(|d| d.dropped));
 
     let sources = [("memory", sum(|d| d.cached_series)), ("storage", sum(|d| d.read_series))];

@@ -11,7 +11,8 @@ pub(super) fn listener(text: &mut Exposition, s: &Scrape<'_>) {
     let help = "Messages from M3 aggregators that can never be stored. One per minute is logged.";
     text.counter("m3ring_m3msg_rejected_total", help, sum(|m| m.rejected + m.sockets.too_long));
 
-    let help = "Messages from M3 aggregators that were dropped because of blackholePolicies.";
+    let help = "Messages from M3 aggregators that were dropped because the setting \
+                blackholePolicies lists their storage policy (resolution and retention).";
     text.counter("m3ring_m3msg_blackholed_total", help, sum(|m| m.blackholed));
     let help = "Messages from M3 aggregators that have to be sent again because a write failed.";
     text.counter("m3ring_m3msg_unacknowledged_total", help, sum(|m| m.unacknowledged));

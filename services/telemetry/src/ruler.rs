@@ -62,7 +62,7 @@ pub struct QueueStats {
 type Family<T> = (&'static str, &'static str, &'static str, fn(&T) -> f64);
 
 const OF_GROUPS: &[Family<GroupStats>] = &[
-    (GAUGE, "m3ring_rule_group_rules", "Rules in a group that the node leads.", |of| {
+    (GAUGE, "m3ring_rule_group_rules", "Rules in a group that this node evaluates.", |of| {
         of.rules as f64
     }),
     (
@@ -83,7 +83,7 @@ const OF_GROUPS: &[Family<GroupStats>] = &[
     (
         COUNTER,
         "m3ring_rule_partial_evaluations_total",
-        "Evaluations of rules that used partial data.",
+        "Rule evaluations on incomplete data, which partial_response_strategy: warn allows.",
         |of| of.partial as f64,
     ),
     (

@@ -180,8 +180,8 @@ fn limits(text: &mut Exposition, s: &Scrape<'_>, all: &Labeled<'_>) {
                 covers this node, and for other limits the whole cluster.";
     text.family(GAUGE, "m3ring_tenant_usage", ["tenant", "name"], help, figures);
 
-    let help = "Tenants whose series limits are suspended, since their stored series are not \
-                counted yet.";
+    let help = "Tenants whose series limits are not enforced, because the node has not finished \
+                counting their stored series.";
     let suspended = all.0.iter().filter(|(_, tenant)| tenant.usage.load().is_suspended);
     text.gauge("m3ring_tenants_suspended", help, suspended.count() as f64);
 }
