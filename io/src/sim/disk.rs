@@ -302,7 +302,7 @@ impl Disk {
         Mark(self.inodes.get(&inode).map_or(0, |i| i.settled + i.changes.len() as u64))
     }
 
-    /// Ends a sync of the changes up to `mark`: they are durable, or never will be if the sync failed.
+    /// Ends a sync of the changes up to `mark`. They are durable, or never will be if it failed.
     pub(super) fn finish_sync(&mut self, inode: u64, mark: Mark, is_durable: bool) {
         let Some(inode) = self.inodes.get_mut(&inode) else { return };
         let count = mark.0.saturating_sub(inode.settled) as usize;

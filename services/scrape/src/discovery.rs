@@ -94,7 +94,7 @@ pub struct Source {
     /// For Kubernetes, when the objects were last listed in full. `found` has all changes before
     /// this time, even if a watch has silently stopped delivering events.
     pub(crate) listed_at: Cell<Option<Monotonic>>,
-    /// Set when a Kubernetes discovery is asked to list its objects again: see [`Self::request_relist`].
+    /// Whether [`Self::request_relist`] has asked a Kubernetes discovery to list its objects again.
     pub(crate) wants_relist: Cell<bool>,
     pub(crate) relist_requested: Notify,
     stop: Gate,
