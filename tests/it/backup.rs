@@ -224,7 +224,7 @@ fn a_stopped_node_is_backed_up_twice_and_restored() {
     assert_eq!(names.len(), 3, "{names:?}");
     let verified = m3ring(&["backup", "verify", text(&to)]).good();
     let file = dir.path().join("backup.yml");
-    std::fs::write(&file, format!("backup: {{to: {}}}", text(&to))).unwrap();
+    fs::write(&file, format!("backup: {{to: {}}}", text(&to))).unwrap();
     assert_eq!(m3ring(&["backup", "verify", "-f", text(&file)]).good(), verified);
     assert!(
         verified.starts_with("3 backups") && verified.ends_with(" 0 are corrupt\n"),
