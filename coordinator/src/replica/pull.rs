@@ -38,7 +38,7 @@ pub(super) const IN_FLIGHT_FOR: Span = Span::from_s(60);
 pub(super) enum Blocks {
     /// Only the data that queries see. Replicas free hidden blocks at different times, so a
     /// catch-up that included them would bring them back. If they become visible again, everything
-    /// is compared anew.
+    /// is compared again.
     Visible,
     /// Also those that are hidden but still recoverable (decision 0026), for a replica that takes
     /// the place of another copy.

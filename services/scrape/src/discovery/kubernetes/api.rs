@@ -107,7 +107,7 @@ pub(super) struct Api {
 }
 
 impl Api {
-    /// Prepares a connection. A kubeconfig file is read anew by each call, so a new token in that
+    /// Prepares a connection. Each call reads the kubeconfig file again, so a new token in that
     /// file takes effect when the watch reconnects after a rejection.
     pub(super) async fn new(server: &ApiServer) -> Result<Self, ApiError> {
         let Access { url, client } = match server {
