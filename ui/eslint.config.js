@@ -1,8 +1,9 @@
+import { defineConfig } from 'eslint/config'
 import tseslint from 'typescript-eslint'
 
 const html = 'names and values of users stay text: set textContent, or render them as children'
 
-export default tseslint.config(
+export default defineConfig(
   { ignores: ['dist'] },
   {
     files: ['src/**/*.{ts,tsx}', 'tests/**/*.ts'],

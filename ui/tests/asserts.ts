@@ -1,8 +1,8 @@
 // Assertions about the browser page. They wait for their condition, and report what was found instead.
 import assert from 'node:assert/strict'
 import type { Locator, Page } from 'playwright-core'
-import type { Session } from './browser'
-import type { TestContext } from './main'
+import type { Session } from './browser.ts'
+import type { TestContext } from './main.ts'
 
 /** Waits until a part of the page has this text. */
 export async function hasText(part: Locator, text: string | RegExp): Promise<void> {

@@ -1,9 +1,9 @@
 // The bucket in the Node view and in query traces. The test's node has none, so its responses are replaced.
 import assert from 'node:assert/strict'
-import type { BucketStatus, Claim } from '../src/api/bucket'
-import { fitsPhoneAndDesk, hasText, showsAllColumns } from './asserts'
-import type { Session } from './browser'
-import type { Check } from './main'
+import type { BucketStatus, Claim } from '../src/api/bucket.ts'
+import { fitsPhoneAndDesk, hasText, showsAllColumns } from './asserts.ts'
+import type { Session } from './browser.ts'
+import type { Check } from './main.ts'
 
 const GIB = 2 ** 30
 const STORE = '5e0c7a41d9b3462f8a17c6e2f04b9d38'

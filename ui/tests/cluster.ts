@@ -5,11 +5,11 @@ import { once } from 'node:events'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import type { ClusterStatus, Move } from '../src/api/cluster'
-import { fits, hasText, showsAllColumns } from './asserts'
-import type { Session } from './browser'
-import type { Check } from './main'
-import { end, freePort, type Node, start } from './server'
+import type { ClusterStatus, Move } from '../src/api/cluster.ts'
+import { fits, hasText, showsAllColumns } from './asserts.ts'
+import type { Session } from './browser.ts'
+import type { Check } from './main.ts'
+import { end, freePort, type Node, start } from './server.ts'
 
 const AGGREGATED = {
   name: 'aggregated',

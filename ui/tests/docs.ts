@@ -1,9 +1,9 @@
 // The Docs view: the manual in the binary, and the links to it.
 import assert from 'node:assert/strict'
 import { readdir } from 'node:fs/promises'
-import { TOPICS } from '../src/docs/topics'
-import { fits, fitsPhoneAndDesk, hasText, isInSight, isSettled, searchOf, showsAllColumns } from './asserts'
-import type { Check } from './main'
+import { TOPICS } from '../src/docs/topics.ts'
+import { fits, fitsPhoneAndDesk, hasText, isInSight, isSettled, searchOf, showsAllColumns } from './asserts.ts'
+import type { Check } from './main.ts'
 
 /** Its longest line has 60 characters, the most that fit on a phone. */
 const CHART = `CPU per sample, less is better

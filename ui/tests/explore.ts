@@ -1,8 +1,8 @@
 // The Explore view: metrics, cardinality, and the links from there to a graph.
 import assert from 'node:assert/strict'
-import { hasText, isSettled, searchOf, showsAllColumns } from './asserts'
-import { HOSTILE } from './data'
-import type { Check } from './main'
+import { hasText, isSettled, searchOf, showsAllColumns } from './asserts.ts'
+import { HOSTILE } from './data.ts'
+import type { Check } from './main.ts'
 
 export const explore: Check[] = [
   {

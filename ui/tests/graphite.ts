@@ -3,10 +3,10 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { fits, hasText, isSettled, searchOf } from './asserts'
-import type { Session } from './browser'
-import type { Check } from './main'
-import { freePort, start } from './server'
+import { fits, hasText, isSettled, searchOf } from './asserts.ts'
+import type { Session } from './browser.ts'
+import type { Check } from './main.ts'
+import { freePort, start } from './server.ts'
 
 /** Carbon's paths cannot contain spaces. */
 const HOSTILE = "<img/src=x/onerror=document['title']='no'>"

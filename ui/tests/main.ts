@@ -9,25 +9,25 @@ import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Browser } from 'playwright-core'
 import { preview } from 'vite'
-import { launch, type Appearance, visit, type Session } from './browser'
-import { bucket } from './bucket'
-import { cluster } from './cluster'
-import { fill } from './data'
-import { docs } from './docs'
-import { explore } from './explore'
-import { graphite } from './graphite'
-import { navigation } from './navigation'
-import { node } from './node'
-import { pairs } from './pairs'
-import { pictures } from './pictures'
-import { prometheus } from './prometheus'
-import { query } from './query'
-import { results } from './results'
-import { rules } from './rules'
-import { type Node, start } from './server'
-import { storage } from './storage'
-import { targets } from './targets'
-import { tenants } from './tenants'
+import { launch, type Appearance, visit, type Session } from './browser.ts'
+import { bucket } from './bucket.ts'
+import { cluster } from './cluster.ts'
+import { fill } from './data.ts'
+import { docs } from './docs.ts'
+import { explore } from './explore.ts'
+import { graphite } from './graphite.ts'
+import { navigation } from './navigation.ts'
+import { node } from './node.ts'
+import { pairs } from './pairs.ts'
+import { pictures } from './pictures.ts'
+import { prometheus } from './prometheus.ts'
+import { query } from './query.ts'
+import { results } from './results.ts'
+import { rules } from './rules.ts'
+import { type Node, start } from './server.ts'
+import { storage } from './storage.ts'
+import { targets } from './targets.ts'
+import { tenants } from './tenants.ts'
 
 /** Checks that run concurrently. */
 const AT_ONCE = 2
@@ -53,7 +53,7 @@ export interface TestContext {
 
 const say = (text: string) => process.stdout.write(`${text}\n`)
 
-export async function main(args: readonly string[]): Promise<number> {
+async function main(args: readonly string[]): Promise<number> {
   const [binary, ...rest] = args
   if (binary === undefined) {
     say('usage: npm run browser -- BINARY [--dist] [PART OF A CHECK’S NAME]...')
@@ -122,3 +122,5 @@ async function runAll(checks: readonly Check[], browser: Browser, page: string, 
   await Promise.all(Array.from({ length: AT_ONCE }, work))
   return failed
 }
+
+process.exitCode = await main(process.argv.slice(2))

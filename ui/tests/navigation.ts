@@ -1,7 +1,7 @@
 // The menu, the shortcuts, the tabs of the Node view, and the namespace that carries over between views.
 import assert from 'node:assert/strict'
-import { fits, fitsPhoneAndDesk, hasText, searchOf } from './asserts'
-import type { Check } from './main'
+import { fits, fitsPhoneAndDesk, hasText, searchOf } from './asserts.ts'
+import type { Check } from './main.ts'
 
 /** WCAG's smallest target for a finger, and the least space that keeps two words apart. */
 const TARGET_PX_MIN = 24

@@ -1,7 +1,7 @@
 // The Node view.
 import assert from 'node:assert/strict'
-import { hasText, searchOf } from './asserts'
-import type { Check } from './main'
+import { hasText, searchOf } from './asserts.ts'
+import type { Check } from './main.ts'
 
 /** Evaluates 10^11 samples, so it cannot finish before it is canceled. */
 const SLOW = Array.from(

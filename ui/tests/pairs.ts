@@ -1,8 +1,8 @@
 // The HA pairs in the Node view, from a node of their own.
 import assert from 'node:assert/strict'
-import { hasText } from './asserts'
-import type { Check } from './main'
-import { start } from './server'
+import { hasText } from './asserts.ts'
+import type { Check } from './main.ts'
+import { start } from './server.ts'
 
 export const pairs = (binary: string): Check[] => [
   {

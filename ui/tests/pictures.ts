@@ -1,7 +1,7 @@
 // Every view in both themes and on a phone: nothing is cut off or squeezed. The screenshots are for review.
-import { fits, hasText, isReadable, isSettled } from './asserts'
-import type { Appearance } from './browser'
-import type { Check } from './main'
+import { fits, hasText, isReadable, isSettled } from './asserts.ts'
+import type { Appearance } from './browser.ts'
+import type { Check } from './main.ts'
 
 const APPEARANCES: Record<string, Appearance> = {
   light: { theme: 'light', width: 1280 },

@@ -1,9 +1,9 @@
 // Links made for Prometheus 2 and 3, and the tabs that show what its status pages show.
 import assert from 'node:assert/strict'
 import type { Page } from 'playwright-core'
-import { fitsPhoneAndDesk, hasText, isSettled, searchOf, showsAllColumns } from './asserts'
-import type { Check } from './main'
-import { freePort, withNode } from './server'
+import { fitsPhoneAndDesk, hasText, isSettled, searchOf, showsAllColumns } from './asserts.ts'
+import type { Check } from './main.ts'
+import { freePort, withNode } from './server.ts'
 
 const PREFIX = '/metrics-eu'
 const MARKUP = '<b>shop</b>'

@@ -1,9 +1,9 @@
 // The Query view: from typing an expression to sharing a link to its graph.
 import assert from 'node:assert/strict'
 import type { Locator, Page } from 'playwright-core'
-import { hasText, isSettled, searchOf, showsAllColumns } from './asserts'
-import { HOSTILE } from './data'
-import type { Check } from './main'
+import { hasText, isSettled, searchOf, showsAllColumns } from './asserts.ts'
+import { HOSTILE } from './data.ts'
+import type { Check } from './main.ts'
 
 /** The size budget of the compressed UI. */
 const BYTES_MAX = 300_000

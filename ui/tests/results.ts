@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { readFile } from 'node:fs/promises'
 import type { Locator } from 'playwright-core'
-import { paramsOfQuery } from '../src/query/link'
-import { copies, fitsPhoneAndDesk, hasText, isSettled, showsAllColumns } from './asserts'
-import type { Check } from './main'
+import { paramsOfQuery } from '../src/query/link.ts'
+import { copies, fitsPhoneAndDesk, hasText, isSettled, showsAllColumns } from './asserts.ts'
+import type { Check } from './main.ts'
 
 const searchFor = (...expressions: string[]) => `?${paramsOfQuery(...expressions).toString()}`
 const tableOf = (expr: string) => `?${new URLSearchParams({ 'g0.expr': expr, 'g0.tab': 'table' }).toString()}`

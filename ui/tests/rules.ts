@@ -5,9 +5,9 @@ import { createServer, type IncomingMessage, type ServerResponse } from 'node:ht
 import type { AddressInfo } from 'node:net'
 import { json } from 'node:stream/consumers'
 import type { Page } from 'playwright-core'
-import { fits, fitsPhoneAndDesk, hasText } from './asserts'
-import type { Check } from './main'
-import { withNode } from './server'
+import { fits, fitsPhoneAndDesk, hasText } from './asserts.ts'
+import type { Check } from './main.ts'
+import { withNode } from './server.ts'
 
 const PHONE = { theme: 'dark', width: 390 } as const
 const MINUTE_MS = 60_000

@@ -2,10 +2,10 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import type { NodeStatus } from '../src/api/node'
-import { fitsPhoneAndDesk, hasText } from './asserts'
-import type { Check } from './main'
-import { withNode } from './server'
+import type { NodeStatus } from '../src/api/node.ts'
+import { fitsPhoneAndDesk, hasText } from './asserts.ts'
+import type { Check } from './main.ts'
+import { withNode } from './server.ts'
 
 const GIB = 2 ** 30
 const DAY_MS = 86_400_000

@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict'
 import { hostname } from 'node:os'
 import type { Page } from 'playwright-core'
-import { copies, fits, hasText, isSettled, showsAllColumns } from './asserts'
-import type { Appearance } from './browser'
-import type { Check } from './main'
-import { withNode } from './server'
+import { copies, fits, hasText, isSettled, showsAllColumns } from './asserts.ts'
+import type { Appearance } from './browser.ts'
+import type { Check } from './main.ts'
+import { withNode } from './server.ts'
 
 const LOOKS: Appearance[] = [
   { theme: 'dark', width: 390 },

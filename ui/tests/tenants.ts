@@ -5,12 +5,12 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Page } from 'playwright-core'
-import { quote } from '../src/explore/selector'
-import { fits, fitsPhoneAndDesk, hasText, isReadable, isSettled, showsAllColumns } from './asserts'
-import type { Session } from './browser'
-import { HOSTILE } from './data'
-import type { Check, TestContext } from './main'
-import { withNode } from './server'
+import { quote } from '../src/explore/selector.ts'
+import { fits, fitsPhoneAndDesk, hasText, isReadable, isSettled, showsAllColumns } from './asserts.ts'
+import type { Session } from './browser.ts'
+import { HOSTILE } from './data.ts'
+import type { Check, TestContext } from './main.ts'
+import { withNode } from './server.ts'
 
 /** A node polls the usage of tenants every five seconds. */
 const USAGE_MS_MAX = 30_000

@@ -3,12 +3,12 @@
 /** An error response of the API; `kind` is Prometheus' `errorType`. */
 export class ApiError extends Error {
   override readonly name = 'ApiError'
-  constructor(
-    readonly kind: string,
-    message: string,
-    readonly status: number,
-  ) {
+  readonly kind: string
+  readonly status: number
+  constructor(kind: string, message: string, status: number) {
     super(message)
+    this.kind = kind
+    this.status = status
   }
 }
 

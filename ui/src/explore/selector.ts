@@ -1,6 +1,7 @@
 // Builds PromQL from arbitrary metric names and label values.
-import type { Metric } from '../api/metrics'
-import { escapeRegex } from '../ui/search'
+// Node.js loads this file in the browser tests, so its imports have extensions.
+import type { Metric } from '../api/metrics.ts'
+import { escapeRegex } from '../ui/search.ts'
 
 /** The range for `rate`: five samples at a scrape interval of one minute. */
 const WINDOW = '5m'
