@@ -3,7 +3,7 @@
 #   docker run -p 7201:7201 -p 7203:7203 -v m3db_data:/var/lib/m3db m3ring
 # docs/install.md says how io_uring is allowed in a container.
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN target="$(rustc -vV | sed -n 's/^host: //p')" \

@@ -59,7 +59,6 @@ impl Drop for FinishLog {
 }
 
 /// Runs the command that the process's arguments name.
-#[must_use]
 pub fn main() -> ExitCode {
     let _finish_log = FinishLog;
     let parsed = Invocation::parse(std::env::args().skip(1));

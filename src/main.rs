@@ -1,19 +1,25 @@
 //! The binary: an allocator and the command line.
 
+use mimalloc::sys::{mi_option_allow_thp, mi_option_purge_delay};
+use std::ffi::c_long;
+
 /// The node has many small buffers of many sizes; the general allocator fragments under them.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// `mi_option_purge_delay` of mimalloc 2, for which its crate has no constant.
-const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
-/// How long freed memory stays resident. With the default of 10 ms the buffers of each large
-/// request are faulted in again, which is 6% of the CPU time of a bulk load.
-const PURGE_DELAY_MS: std::ffi::c_long = 100;
+/// How long freed memory stays resident. With 10 ms the buffers of each large request are faulted
+/// in again, which is 6% of the CPU time of a bulk load.
+const PURGE_DELAY_MS: c_long = 100;
+/// Allows huge pages, and splits them to return free memory. By default the allocator returns only
+/// whole huge pages, so a node at its memory limit would gain little from evicting series.
+const SPLIT_HUGE_PAGES: c_long = 1;
 
-#[expect(unsafe_code, reason = "the allocator has no safe call for its options")]
 fn main() -> std::process::ExitCode {
-    // SAFETY: no other thread exists yet, and the allocator checks the number of the option.
-    unsafe { libmimalloc_sys::mi_option_set(PURGE_DELAY, PURGE_DELAY_MS) };
+    mimalloc::option_set(mi_option_purge_delay, PURGE_DELAY_MS);
+    // `MIMALLOC_ALLOW_THP=0` turns huge pages off.
+    if mimalloc::option_is_enabled(mi_option_allow_thp) {
+        mimalloc::option_set(mi_option_allow_thp, SPLIT_HUGE_PAGES);
+    }
 
     m3ring::cli::main()
 }

@@ -19,7 +19,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 90
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # For io_uring, loop devices and namespaces. The init process reaps the nodes that tests kill.
       # The package checks mount an overlay, whose upper directory cannot be on the container's own overlay.
       options: --privileged --init --ulimit memlock=-1 --volume /tmp
@@ -39,7 +39,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
         with:
-          node-version: 22
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

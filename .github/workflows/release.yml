@@ -27,7 +27,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The packages are installed in namespaces, on an overlay. Its upper directory cannot be on the container's own overlay.
       options: --privileged --init --ulimit memlock=-1 --volume /tmp
     strategy:

@@ -32,9 +32,8 @@ impl Throttle {
         let ns = bytes as u128 * 1_000_000_000 / u128::from(self.bytes_per_second);
         let ns = u64::try_from(ns).unwrap_or(u64::MAX);
         let now = time::now().0;
-        let after = |next: u64| Some(next.max(now).saturating_add(ns));
-        let begins = self.next.fetch_update(Ordering::Relaxed, Ordering::Relaxed, after);
-        let begins = begins.unwrap_or_else(|next| next);
+        let after = |next: u64| next.max(now).saturating_add(ns);
+        let begins = self.next.update(Ordering::Relaxed, Ordering::Relaxed, after);
         if let Some(wait) = begins.checked_sub(now).filter(|wait| *wait > 0) {
             helper::sleep(Duration::from_nanos(wait));
         }

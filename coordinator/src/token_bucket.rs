@@ -21,7 +21,7 @@ impl TokenBucket {
     pub fn take(&self, now: Monotonic, cost_ns: u64, size_ns: u64) -> Result<(), Duration> {
         let next = |full_ns: u64| full_ns.max(now.0).saturating_add(cost_ns);
         let take = |full_ns| Some(next(full_ns)).filter(|next| next - now.0 <= size_ns);
-        match self.full_ns.fetch_update(Relaxed, Relaxed, take) {
+        match self.full_ns.try_update(Relaxed, Relaxed, take) {
             Ok(_) => Ok(()),
             Err(full_ns) => Err(Duration::from_nanos(next(full_ns) - now.0 - size_ns)),
         }
@@ -29,8 +29,8 @@ impl TokenBucket {
 
     /// Returns tokens that were not used.
     pub(crate) fn give_back(&self, cost_ns: u64) {
-        let earlier = |full_ns: u64| Some(full_ns.saturating_sub(cost_ns));
-        let _ = self.full_ns.fetch_update(Relaxed, Relaxed, earlier);
+        let earlier = |full_ns: u64| full_ns.saturating_sub(cost_ns);
+        self.full_ns.update(Relaxed, Relaxed, earlier);
     }
 
     /// How much is missing from a full bucket.

@@ -47,11 +47,8 @@ thread_local! {
 }
 
 /// Returns all free memory of this thread to the OS.
-#[allow(unsafe_code, reason = "the allocator has no safe call for it")]
 pub fn release_all() {
-    // SAFETY: it takes no pointer, may be called by any thread at any time, and frees only what is
-    // not in use.
-    unsafe { libmimalloc_sys::mi_collect(true) }
+    mimalloc::collect(true);
 }
 
 /// An admin request's document up to this size is admitted without checking the memory limit.

@@ -76,7 +76,7 @@ impl PeriodMerges {
 
     pub(crate) fn take_turn(&self) -> Option<MergeTurn<'_>> {
         let one_more = |running: u16| (running < self.running_max()).then_some(running + 1);
-        let taken = self.running.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more);
+        let taken = self.running.try_update(Ordering::Relaxed, Ordering::Relaxed, one_more);
         taken.ok().map(|_| MergeTurn(self))
     }
 }

@@ -126,8 +126,8 @@ impl PeriodCounter {
             let before = if before & !COUNT_MAX == present { before & COUNT_MAX } else { 0 };
             present | before.saturating_add(count).min(COUNT_MAX)
         };
-        let before = self.present.fetch_update(Relaxed, Relaxed, |before| Some(add(before)));
-        add(before.unwrap_or_default()) & COUNT_MAX
+        let before = self.present.update(Relaxed, Relaxed, add);
+        add(before) & COUNT_MAX
     }
 }
 

@@ -54,6 +54,6 @@ fn page_from(bytes: &[u8], count: usize, number: usize) -> Result<&[u8], Corrupt
 
 /// The bytes of the pages before page `number`, by the `lengths` of a column's pages.
 fn bytes_before_page(lengths: &[u8], number: usize) -> usize {
-    let before = lengths.chunks_exact(2).take(number);
-    before.map(|length| usize::from(u16::from_le_bytes([length[0], length[1]]))).sum()
+    let before = lengths.as_chunks().0.iter().take(number);
+    before.map(|length| usize::from(u16::from_le_bytes(*length))).sum()
 }

@@ -403,7 +403,7 @@ async fn export_burst(count: u64) {
     let listener = TcpListener::bind(address, Options::default()).expect("the port is free");
     let burst = Burst { labels: 1, value_bytes: 1024, ..USUAL };
 
-    for number in 0.. {
+    for number in 0..=u64::MAX {
         let Ok((stream, _)) = listener.accept().await else { continue };
         let mut request = Vec::new();
         while !request.ends_with(b"\r\n\r\n") {

@@ -164,20 +164,20 @@ impl Loader<'_> {
             self.check_limits(depth, line)?;
 
             let (tree, anchor) = match event {
-                Event::Scalar(text, style, anchor, tag) => {
+                Event::Scalar { value: text, style, anchor_id: anchor, tag, .. } => {
                     self.size.text_bytes += text.len();
                     (self.scalar(&text, style, tag.as_ref().map(|tag| tag.suffix()), line)?, anchor)
                 }
-                Event::SequenceStart(_, anchor, _) => {
+                Event::SequenceStart { anchor_id: anchor, .. } => {
                     let items = self.children(depth)?;
                     (self.tree(Node::List(items.into()), line), anchor)
                 }
-                Event::MappingStart(_, anchor, _) => {
+                Event::MappingStart { anchor_id: anchor, .. } => {
                     let entries = entries(&self.children(depth)?)?;
                     (self.tree(Node::Map(entries.into()), line), anchor)
                 }
-                Event::Alias(anchor) => (self.alias(anchor, line)?, 0),
-                Event::SequenceEnd | Event::MappingEnd => break,
+                Event::Alias { anchor_id, .. } => (self.alias(anchor_id, line)?, 0),
+                Event::SequenceEnd { .. } | Event::MappingEnd { .. } => break,
                 _ => continue,
             };
 
@@ -217,7 +217,7 @@ impl Loader<'_> {
         let is_plain = match tag {
             Some("str" | "binary" | "!" | "") => false,
             Some("bool" | "float" | "int" | "merge" | "null") => true,
-            _ => style == ScalarStyle::Plain,
+            _ => matches!(style, ScalarStyle::Plain { .. }),
         };
         let decoded = || {
             let bytes = BASE64_STANDARD.decode(String::from_iter(text.split_whitespace()));

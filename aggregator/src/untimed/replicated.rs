@@ -144,7 +144,8 @@ impl Untimed {
                 }
                 (State::TimestampedCounter(kept), Some(State::TimestampedCounter(new))) => {
                     let before = kept.len();
-                    let base = Some(kept.absorb(new, &mut reject)).filter(|_| is_total);
+                    let absorbed = kept.absorb(new, &mut reject);
+                    let base = is_total.then_some(absorbed);
                     let after = kept.flush(self.counters, keep, |time_ns, value| {
                         samples.push((time_ns, value - base.unwrap_or(0.0)));
                     });
@@ -176,8 +177,8 @@ impl Untimed {
         mut each: impl FnMut(&Labels, MetricSamples),
     ) -> Option<usize> {
         let to = from.saturating_add(count).min(self.metrics.len());
-        for place in from..to {
-            let Some(metric) = &mut self.metrics[place] else { continue };
+        for (place, metric) in self.metrics[..to].iter_mut().enumerate().skip(from) {
+            let Some(metric) = metric else { continue };
             let State::Timer(timer) = &mut metric.state else { continue };
             timer.flush(&mut |labels: &Labels, value| {
                 let labels = labels.clone();

@@ -80,7 +80,7 @@ impl Scanner {
 }
 
 fn blank_prefix(bytes: &[u8]) -> Result<usize, WireError> {
-    let blank = bytes.chunks_exact(2).take_while(|two| *two == b"\r\n").count();
+    let blank = bytes.as_chunks::<2>().0.iter().take_while(|two| *two == b"\r\n").count();
     if blank > BLANK_LINES_MAX {
         return Err(WireError::BadRequest("empty lines instead of a request"));
     }

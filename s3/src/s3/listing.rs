@@ -80,7 +80,9 @@ impl<'a> Listing<'a> {
             Some(Listed {
                 name: object.key.strip_prefix(&prefix)?.to_owned(),
                 bytes: object.size.unwrap_or_default(),
-                written_ns: object.last_modified.as_deref().and_then(parse_time),
+                written_ns: object
+                    .last_modified
+                    .and_then(|time| time.as_nanosecond().try_into().ok()),
             })
         }));
         self.folders.extend(page.common_prefixes.iter().filter_map(|folder| {

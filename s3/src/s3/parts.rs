@@ -50,8 +50,12 @@ impl Parts {
     }
 
     pub(crate) fn sent(&mut self, response: &Response) -> Result<(), Failure> {
-        let tag = header(&response.headers, "etag").map(str::to_owned);
-        self.tags.push(tag.ok_or_else(|| Failure::permanent(&"the storage gives a part no ETag"))?);
+        // The tags are sent back as XML, which cannot represent every character.
+        let is_printable = |tag: &&str| tag.bytes().all(|byte| (b' '..=b'~').contains(&byte));
+        let tag = header(&response.headers, "etag").filter(is_printable);
+        let tag =
+            tag.ok_or_else(|| Failure::permanent(&"the storage gives a part no valid ETag"))?;
+        self.tags.push(tag.to_owned());
         Ok(())
     }
 
@@ -59,6 +63,7 @@ impl Parts {
         let key = location.key(&self.name);
         let tags = self.tags.iter().map(String::as_str);
         let body = location.actions.complete_multipart_upload(None, &key, &self.id, tags).body();
+        let body = body.expect("the tags are printable ASCII");
         Request {
             method: Method::Post,
             query: vec![("uploadId", self.id.clone())],

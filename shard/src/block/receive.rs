@@ -105,7 +105,7 @@ fn rename_pages(
     [old, new]: [u32; 2],
     name: &BlockName,
 ) -> Result<(), BlockError> {
-    for (number, page) in (first..).zip(pages.chunks_exact_mut(PAGE_BYTES)) {
+    for (number, page) in (first..).zip(pages.as_chunks_mut::<PAGE_BYTES>().0) {
         let (payload, crc) = page.split_at_mut(PAYLOAD_BYTES);
         if checksum(old, number, payload).to_le_bytes() != *crc {
             return Err(BlockError::corrupt(number));

@@ -102,7 +102,7 @@ fn labels_outlive_the_base_that_they_had() {
     let moved: Vec<_> = stored[1..].iter().map(&mut move_one).collect();
     drop(store.take_old());
     assert!(all[1..].iter().zip(moved).all(|(labels, moved)| *store.get(moved) == **labels));
-    assert_eq!(store.label_bytes(), all[1..].iter().map(|labels| labels.len() as u64).sum());
+    assert_eq!(store.label_bytes(), all[1..].iter().map(|labels| labels.len() as u64).sum::<u64>());
 }
 
 #[test]

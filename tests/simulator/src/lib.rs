@@ -27,6 +27,9 @@ mod report;
 pub mod session;
 pub mod windows;
 
+// A dependency only so that the simulator shares the build of the tests.
+use m3_testing as _;
+
 use clients::{Clients, snapshots};
 use m3_config::Config;
 use m3_io::descriptors::DescriptorShares;

@@ -98,7 +98,8 @@ impl Request<'_> {
         packet.questions.push(Question::new(name, record_type.into(), CLASS::IN.into(), false));
         if has_edns {
             let udp_packet_size = DATAGRAM_BYTES_OFFERED;
-            *packet.opt_mut() = Some(OPT { opt_codes: Vec::new(), udp_packet_size, version: 0 });
+            *packet.opt_mut() =
+                Some(OPT { opt_codes: Vec::new(), udp_packet_size, version: 0, flags: 0 });
         }
         packet.build_bytes_vec().map_err(io::Error::other)
     }

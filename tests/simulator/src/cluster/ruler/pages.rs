@@ -179,7 +179,7 @@ impl Run<'_> {
         let sim = self.sim;
         let node = sim.any_node();
         let downtime_ms = LOOKBACK_MS + sim.below(DOWNTIME_MS_MAX - LOOKBACK_MS);
-        self.sender.avoided.set(Some(node.id).filter(|_| !sim.plan.is_standalone()));
+        self.sender.avoided.set((!sim.plan.is_standalone()).then_some(node.id));
 
         match fault {
             Fault::Edit => {
