@@ -30,7 +30,8 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Whether no rule matches the series.
+    /// Whether no downsampling rule affects the series: its raw samples are stored, and nothing is
+    /// computed from them.
     #[must_use]
     pub const fn is_plain(&self) -> bool {
         self.keep_raw && self.outputs.is_empty()
@@ -86,7 +87,8 @@ impl Reach {
 }
 
 impl Output {
-    /// Which windows are affected by the samples of one window.
+    /// How many later windows of this output a sample can affect: none, the next one as for a rate,
+    /// or all as for a running sum.
     #[must_use]
     pub fn reach(&self) -> Reach {
         let own = Reach::of(&self.transforms);
@@ -110,7 +112,8 @@ pub enum Source {
 }
 
 impl Source {
-    /// The value of a window of this length; `None` if it has none, and for [`Self::Samples`].
+    /// The value that this source takes from the summary of a downsampling window of this `length`.
+    /// `None` if the window has no such value, and for [`Self::Samples`].
     #[must_use]
     #[inline]
     pub fn value(self, window: &Summary, length: Span) -> Option<f64> {
@@ -162,7 +165,8 @@ impl Rollup {
         self.aggregations.iter().map(|aggregation| (*aggregation, labels(*aggregation))).collect()
     }
 
-    /// Which windows are affected by the values of one window.
+    /// How many later windows an input value can affect, in this rollup or in those that it feeds:
+    /// none, the next one as for a rate, or all as for a running sum.
     #[must_use]
     pub fn reach(&self) -> Reach {
         let own = Reach::of(&self.transforms);
@@ -176,7 +180,7 @@ impl Rollup {
         self.transforms.iter().any(is_rate) || self.next.as_ref().is_some_and(|n| n.has_rates())
     }
 
-    /// The rollup whose results are stored.
+    /// The last rollup of the chain that begins with this one. Only its results are stored.
     #[must_use]
     pub fn last(&self) -> &Self {
         let mut last = self;

@@ -133,9 +133,9 @@ impl RuleSet {
             .for_each(|(filter, _)| cover.add_filter(filter));
     }
 
-    /// Whether a rollup may need data that only the namespace of downsampling inputs has: raw
-    /// samples that a rule drops from ordinary storage, or a running sum that is not its rule's
-    /// last step.
+    /// Whether a rollup rule may need the hidden namespace that keeps data only for recomputing
+    /// downsampled values. That namespace has the raw samples that a rule drops from ordinary
+    /// storage, and each running sum that is not its rule's last step.
     #[must_use]
     pub fn needs_inputs(&self) -> bool {
         let drops = self.mapping.iter().any(|rule| rule.drop != Drop::No);
@@ -155,8 +155,8 @@ impl RuleSet {
         labels.iter().filter(|(name, _)| !is_added(name)).collect()
     }
 
-    /// The plan for a series. Labels that begin with `__m3` take part in matching and are not
-    /// stored.
+    /// What the rules store for a series: whether its raw samples are kept, and which downsampled
+    /// values are computed. Labels that begin with `__m3` take part in matching and are not stored.
     #[must_use]
     pub fn plan(&self, labels: &Labels) -> Plan {
         let matched = self.matched(labels);
@@ -211,7 +211,8 @@ impl RuleSet {
         outputs
     }
 
-    /// The outputs that mapping rules and `downsample.all` give the series.
+    /// The downsampled series that mapping rules and `downsample.all` derive from this series, each
+    /// with the rule or setting that asks for it.
     fn mapped(&self, labels: &Labels, matched: &Matched) -> Vec<(Origin, Output)> {
         if matched.mapping.is_empty() && self.automatic.is_empty() {
             return Vec::new();
@@ -246,7 +247,8 @@ impl RuleSet {
 
         if self.dropped_by(matched).is_none() {
             let own = labels::stored(labels);
-            // A mapping rule for a policy overrides `downsample.all` there.
+            // If a mapping rule stores the series under a storage policy, `downsample.all` does not
+            // store it under that policy too.
             let is_mapped = |policy| series.iter().any(|(_, mapped, ..)| *mapped == policy);
             let free: Vec<_> =
                 self.automatic.iter().copied().filter(|policy| !is_mapped(*policy)).collect();
@@ -271,8 +273,8 @@ struct Matched {
 /// A value to store: its origin, policy, aggregation and labels.
 type Row = (Origin, StoragePolicy, Aggregation, Labels);
 
-/// Turns rows into outputs. Where several aggregations would be stored under the same labels, each
-/// gets a label that names it.
+/// Makes one downsampled series for each of `rows`. Where several aggregations would be stored
+/// under the same labels, each gets a label that names the aggregation.
 fn distinct(rows: &[Row]) -> Vec<(Origin, Output)> {
     let output = |(origin, policy, aggregation, labels): &Row| {
         let shares = |(_, other_policy, other, other_labels): &Row| {
@@ -359,8 +361,9 @@ fn pipeline(rule: &RollupRule, series: &Labels) -> (Source, Vec<Transform>, Roll
                 has_deltas &= aggregation == Aggregation::Sum;
             }
             Step::Transform(Transform::Increase) if has_deltas => has_deltas = false,
-            // Dividing by the window's seconds before the aggregations so far gives the same result
-            // as dividing after them, so the source does it.
+            // The rate of deltas is their sum divided by the window's seconds. Dividing before the
+            // preceding aggregations gives the same result as after them, so divide in `source`,
+            // the first step.
             Step::Transform(Transform::PerSecond) if has_deltas => {
                 source = Source::SumPerSecond;
                 has_deltas = false;
@@ -399,7 +402,7 @@ fn pipeline(rule: &RollupRule, series: &Labels) -> (Source, Vec<Transform>, Roll
     }
 
     if transforms.contains(&Transform::Add) {
-        // Only rollups store running sums, so the series gets a rollup of its own.
+        // Only rollups can store a running sum, so add a rollup whose only input is this series.
         let labels = series.clone();
         let aggregations = vec![Aggregation::Sum];
         let transforms = std::mem::take(&mut transforms);

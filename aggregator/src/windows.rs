@@ -60,7 +60,8 @@ struct Summaries {
 }
 
 impl Summaries {
-    /// The slot's summary; `None` if it has no samples and is not marked dirty.
+    /// The summary (sum, count and so on) of the samples that the series `slot` has in this window.
+    /// `None` if it has no samples, unless the summary is marked for recomputation from storage.
     #[inline]
     fn get(&self, slot: Slot) -> Option<&Summary> {
         let (chunk, within) = slot.split();
@@ -112,7 +113,8 @@ pub struct Windows {
 }
 
 impl Windows {
-    /// Windows that end at or before `closed_ns` count as retired.
+    /// Creates the downsampling windows of one resolution. Windows that end at or before
+    /// `closed_ns` count as closed and already freed.
     ///
     /// # Panics
     /// If `resolution` is not positive; callers check policies first.
@@ -137,7 +139,7 @@ impl Windows {
         Span(self.resolution_ns)
     }
 
-    /// The end of the latest window that is closed.
+    /// The end of the latest closed window. Further samples before this time are late.
     #[must_use]
     pub const fn closed_ns(&self) -> i64 {
         self.closed_ns
@@ -149,13 +151,13 @@ impl Windows {
         ts_ns.saturating_add(self.resolution_ns - ts_ns.rem_euclid(self.resolution_ns))
     }
 
-    /// Sets whether the last retired summary of each slot is kept, which [`Self::before`] needs.
-    /// Discards the summaries that were kept so far.
+    /// Sets whether each series keeps the summary of its last freed window, which [`Self::before`]
+    /// needs for rates. Discards the summaries that were kept so far.
     pub fn keep_previous(&mut self, is_needed: bool) {
         self.previous = is_needed.then(Summaries::default);
     }
 
-    /// Adds a sample that has just been stored.
+    /// Adds a sample of the series `slot`, which has just been stored, to its downsampling window.
     #[inline]
     pub fn observe(&mut self, slot: Slot, ts_ns: i64, value: f64) -> Observed {
         // A client's samples arrive in time order, so most fall in the same window as the previous
@@ -183,7 +185,8 @@ impl Windows {
         Observed::Counted
     }
 
-    /// Notes that the slot's sample at `ts_ns` has changed in an unknown way.
+    /// Notes that the sample of the series `slot` at `ts_ns` has changed in an unknown way, so that
+    /// the series' value for that window must be recomputed from storage.
     pub fn mark_dirty(&mut self, slot: Slot, ts_ns: i64) -> Observed {
         let end_ns = self.end_of(ts_ns);
         if end_ns > self.retired_ns || self.windows.iter().any(|(known, _)| *known == end_ns) {
@@ -199,12 +202,13 @@ impl Windows {
         if end_ns <= self.closed_ns { Observed::Later } else { Observed::Counted }
     }
 
-    /// Notes that the slot may have lost any of its samples.
+    /// Notes that the series `slot` may have lost any of its samples, so that its values for all
+    /// windows in memory must be recomputed from storage.
     pub fn mark_slot_dirty(&mut self, slot: Slot) {
         self.summaries_of(slot).for_each(Summary::mark_dirty);
     }
 
-    /// Removes a slot's summaries, so that another series can use it.
+    /// Removes the series `slot` from all windows, so that another series can reuse that index.
     pub fn clear(&mut self, slot: Slot) {
         self.summaries_of(slot).for_each(|summary| *summary = Summary::default());
     }
@@ -227,7 +231,7 @@ impl Windows {
         self.doubt_ns = self.doubt_ns.max(self.closed_ns).max(last_ns);
     }
 
-    /// Whether a window that is not retired has samples of the slot.
+    /// Whether the series `slot` has samples in a window that is still in memory.
     #[must_use]
     pub fn has(&self, slot: Slot) -> bool {
         self.windows.iter().any(|(_, summaries)| summaries.get(slot).is_some())
@@ -265,9 +269,9 @@ impl Windows {
         self.retired_ns = self.retired_ns.min(until_ns);
     }
 
-    /// Retires closed windows that end by `until_ns`, which frees their summaries. One call handles
-    /// at most `chunks` chunks of the oldest window, and calls `each` with every used slot and the
-    /// window's end. Returns whether the caller should call again.
+    /// Frees the per-series summaries of closed windows that end by `until_ns`. One call handles at
+    /// most `chunks` chunks of summaries, all of the oldest window, and calls `each` with the
+    /// window's end and every series in those chunks. Returns whether the caller should call again.
     pub fn retire(
         &mut self,
         until_ns: i64,
@@ -277,7 +281,8 @@ impl Windows {
         debug_assert!(self.retired_ns <= self.closed_ns, "only a closed window is retired");
         let until_ns = until_ns.min(self.closed_ns);
         if self.retired_ns < until_ns {
-            // Free the spare chunks that no window has reused since the last retirement.
+            // Free the chunks that were kept for reuse by the last round of freeing, and that no
+            // window has taken since.
             self.spare.clear();
             self.retired_ns = until_ns;
         }
@@ -312,8 +317,9 @@ impl Windows {
         first_ns > self.retired_ns && first_ns > self.doubt_ns && last_ns <= self.closed_ns
     }
 
-    /// Appends the end and the summary of each of the slot's windows that end from `first_ns` to
-    /// `last_ns`. [`Self::has_closed`] must hold for that range. Fails if a summary is dirty.
+    /// For each window that ends from `first_ns` to `last_ns`, appends its end and the summary of
+    /// the samples that the series `slot` has in it. [`Self::has_closed`] must hold for that range.
+    /// Fails if a summary must be recomputed from storage.
     #[inline]
     pub fn between(
         &self,
@@ -331,9 +337,10 @@ impl Windows {
         Ok(())
     }
 
-    /// The end and the summary of the slot's last window with samples before the window that ends
-    /// at `first_ns`. The latter must not be retired. A window that ends before `since_ns` is too
-    /// old to matter, so the result may be `None` in its place.
+    /// The end and the summary of the last window in which the series `slot` has samples, before
+    /// the window that ends at `first_ns`. The latter must still be in memory. A window that ends
+    /// before `since_ns` is too old to matter, so the result may be `None` in its place. Fails if
+    /// the result must be read from storage.
     #[inline]
     pub fn before(
         &self,

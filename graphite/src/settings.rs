@@ -61,7 +61,8 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The range in which a fetch for `range` reads samples.
+    /// The time range in which samples are read for a Graphite query of `range`: both ends are
+    /// moved by the configured offsets.
     pub(crate) fn read_range(&self, range: Range) -> Range {
         Range {
             start_ms: range.start_ms.saturating_add(self.shift_time_start_ms),
@@ -69,8 +70,9 @@ impl Settings {
         }
     }
 
-    /// The steps of a fetch for `range`. Apart from the configured shifts, their number depends
-    /// only on the length of the range, so that a dashboard gets equally many at every refresh.
+    /// The timestamps, `step_ms` apart, of the values that are fetched for `range`. Unless the
+    /// settings shift the first or last step, their number depends only on the length of the range,
+    /// so that a dashboard gets equally many at every refresh.
     pub(crate) fn grid(&self, range: Range, step_ms: i64) -> Result<Grid> {
         let is_boundary = |ms: i64| ms.rem_euclid(step_ms) == 0;
         let (start_shift, end_shift) =

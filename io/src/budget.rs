@@ -84,7 +84,8 @@ impl Budget {
         self.limit
     }
 
-    /// The size of `share` in bytes, under this budget's limit ([`Share::of`]).
+    /// The bytes of this budget's memory limit that are allotted to the purpose `share`
+    /// ([`Share::of`]).
     #[inline]
     #[must_use]
     pub fn share(&self, share: Share) -> u64 {
@@ -127,9 +128,9 @@ impl Budget {
         MemoryReservation { budget: Arc::clone(self), bytes: 0, headroom: 0 }
     }
 
-    /// An empty reservation that can only grow while [`Share::LargeWriteRoom`] stays free. A large
-    /// write keeps its reservation while it waits for more memory, so without that headroom it
-    /// would make all ordinary writes wait too.
+    /// An empty memory reservation that can only grow while a headroom of [`Share::LargeWriteRoom`]
+    /// stays free. A large write keeps its reservation while it waits for more memory, so without
+    /// that headroom it would make all ordinary writes wait too.
     pub fn for_large_write(self: &Arc<Self>) -> MemoryReservation {
         let headroom = self.share(Share::LargeWriteRoom);
         MemoryReservation { budget: Arc::clone(self), bytes: 0, headroom }
@@ -222,7 +223,8 @@ impl Budget {
         let last = self.read_at.load(Ordering::Relaxed);
         let is_fresh = now < last.saturating_add(FRESH_FOR.as_micros() as u64);
 
-        // One core reads; meanwhile the others use the last reading.
+        // Only one core reads the resident size from the kernel; meanwhile the others use the last
+        // reading.
         if is_fresh
             || self
                 .read_at

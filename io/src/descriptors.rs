@@ -63,11 +63,11 @@ impl DescriptorShares {
         connections.saturating_add(of_high_limit.max(STORAGE_PER_CORE * cores))
     }
 
-    /// Applies the limits to the calling core.
+    /// Applies the limits on open connections and open block files to the calling core.
     pub fn apply(self) {
         connection_limit::limit(self.connections);
-        // Half of the share is for files that are read, half for those that flushes and compactions
-        // write.
+        // Half of the descriptors for block files are for files that are read, half for those that
+        // flushes and compactions write.
         crate::file::keep_open(self.files.div_ceil(2), self.files / 2);
     }
 }

@@ -163,7 +163,8 @@ pub async fn read_file(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
     descriptors::retry(read).await
 }
 
-/// The subject of a call that reads several files or patterns.
+/// One name for several files or patterns, such as `a.yml and 2 more`, to pass to [`run`] as the
+/// `subject` of a call that reads them all.
 #[must_use]
 pub fn subject_of(paths: &[PathBuf]) -> String {
     match paths {
@@ -236,7 +237,8 @@ impl RunningCall {
         let (reply_to, reply) = oneshot();
         let started = thread::Builder::new().name("external".to_owned()).spawn(move || {
             let result = catch_unwind(AssertUnwindSafe(work));
-            // End the call before replying, so that the caller's next call does not wait for it.
+            // Unregister the call before replying, so that the caller's next call for the same
+            // subject does not wait for it.
             drop(self);
             reply_to.send(result);
         });
@@ -247,7 +249,8 @@ impl RunningCall {
     }
 }
 
-/// The subjects whose calls hang.
+/// The blocking calls that still run after their timeout, each named by what it reads, such as a
+/// path.
 #[must_use]
 pub fn overdue_calls() -> Vec<OverdueCall> {
     let now = time::now();

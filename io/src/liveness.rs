@@ -57,7 +57,8 @@ impl Liveness {
         Self { latest: Ticks::default(), turned_at: (0..cores).map(|_| Ticks::default()).collect() }
     }
 
-    /// The task that each core runs from its start to its end.
+    /// Shows the health check that `core` is alive, once per second and in each iteration of its
+    /// event loop. Each core runs this task from its start to its end.
     pub async fn run(self: Arc<Self>, core: CoreId) {
         // Simulated cores share a thread and have no event loop to observe, so only their ticks
         // show that they are alive.
@@ -73,9 +74,9 @@ impl Liveness {
         }
     }
 
-    /// Counts a tick of `core`, whose count was `before`, and returns the core's new count. The
-    /// node's count is the maximum over the cores, so it grows by one per second however many cores
-    /// tick.
+    /// Counts a one-second timer tick of `core`, whose count was `before`, and returns the core's
+    /// new count. The node's count is the maximum over the cores, so it grows by one per second
+    /// however many cores tick.
     fn tick(&self, core: CoreId, before: u64) -> u64 {
         let ticks = before + 1;
         let latest = self.latest.0.fetch_max(ticks, Ordering::Relaxed);
@@ -104,7 +105,7 @@ impl Liveness {
         lags.filter(|lag| lag.ticks >= STUCK_AFTER_TICKS)
     }
 
-    /// Fails if a core is stuck.
+    /// Fails if the event loop of a core has not run for [`STUCK_AFTER`].
     pub fn check(&self) -> Result<(), StuckCores> {
         let stuck: Vec<_> = self.stuck().collect();
         if stuck.is_empty() { Ok(()) } else { Err(StuckCores(stuck)) }

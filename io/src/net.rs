@@ -80,7 +80,8 @@ enum Holder {
 const PORTS_TRIED_MAX: usize = 100;
 
 impl Reservation {
-    /// Reserves `addr`. Needs no runtime.
+    /// Reserves the TCP address `addr`, so that no other process can bind it before the cores
+    /// listen. Needs no async runtime.
     pub fn take(addr: SocketAddr) -> Result<Reservation, IoError> {
         #[cfg(debug_assertions)]
         if let Some(world) = crate::sim::current() {
@@ -107,7 +108,8 @@ impl Reservation {
     }
 }
 
-/// Reserves `addr` by the three steps that [`Reservation`] describes.
+/// Binds a socket to `addr` so that other processes cannot take the address, but this node's
+/// listeners can share it. [`Reservation`] explains each step.
 fn hold(addr: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;

@@ -134,8 +134,8 @@ pub fn catch_before_abort<T>(work: impl FnOnce() -> T) -> Result<T, Panicked> {
     run(Scope::CaughtToEnd, work)
 }
 
-/// The first step of the panic hook: keeps the text for the catcher, and logs panics that will be
-/// caught.
+/// The first step of the panic hook. If the panic will be caught, saves its text for the code that
+/// catches it, and logs it if it only fails a request. Returns how the panic is handled.
 pub(crate) fn note(info: &PanicHookInfo<'_>) -> Scope {
     let scope = SCOPE.get();
     let message = info.payload_as_str().unwrap_or("(no message)");

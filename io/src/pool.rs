@@ -42,7 +42,7 @@ thread_local! {
     static PERMITS: RefCell<Permits> = RefCell::default();
 }
 
-/// Gives a new runtime on this thread all permits.
+/// Resets this thread's count of operations on the blocking thread pool, for a new runtime.
 pub(crate) fn reset() {
     PERMITS.take();
 }

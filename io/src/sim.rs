@@ -145,7 +145,8 @@ pub(crate) fn current() -> Option<Rc<World>> {
     WORLD.try_with(|world| world.try_borrow().ok()?.clone()).ok().flatten()
 }
 
-/// The machine of the current task and the age of its world, for a log of all machines.
+/// The simulated machine of the current task, and the simulated time since the simulation began.
+/// For a log that merges the lines of all machines.
 #[must_use]
 pub fn host_and_age() -> Option<(HostId, Duration)> {
     current().map(|world| (world.here().id, Duration::from_nanos(world.now())))
@@ -277,7 +278,7 @@ impl World {
         self.core().is_some() && self.here().is_armed(name, what)
     }
 
-    /// A hash over every step so far.
+    /// A hash of all events of the simulation so far, by which two runs can be compared.
     pub fn trace(&self) -> u64 {
         self.trace.get()
     }

@@ -44,7 +44,8 @@ impl WriteBatch {
         self.series_of_block(labels.as_bytes())
     }
 
-    /// Like [`Self::series`], for canonical labels in a decoder's own buffer.
+    /// Like [`Self::series`], adds a series to the batch. `bytes` are its labels, already sorted
+    /// and encoded as in [`Labels`].
     pub fn series_of_block(&mut self, bytes: &[u8]) -> Option<SeriesRef> {
         let offset = u32::try_from(self.buffer.len()).ok()?;
         let len = u32::try_from(bytes.len()).ok()?;

@@ -33,15 +33,16 @@ pub struct DeltaPoint {
     pub histogram: Option<Histogram>,
 }
 
-/// Matches the series of deltas.
+/// Matches the series that store OTLP metrics of delta temporality.
 #[must_use]
 pub fn matcher() -> Matcher {
     Matcher::new(MatchOp::Equal, TEMPORALITY, DELTA)
 }
 
-/// The nanoseconds of `time` within its millisecond, which identify the export of a delta. They are
-/// zero for an imported sum of all deltas of a millisecond, and for nearly all samples that are not
-/// deltas.
+/// The nanoseconds of `time` within its millisecond. In the timestamp of an OTLP delta point they
+/// identify the request that the point came with, so that points of different senders do not
+/// overwrite each other. They are zero for an imported sum of all deltas of a millisecond, and for
+/// nearly all samples that are not deltas.
 #[must_use]
 #[inline]
 pub const fn export_of(time: Timestamp) -> i64 {
@@ -62,7 +63,8 @@ pub fn stored_interval_ms(start_ms: i64, time_ms: i64) -> i64 {
     if (rounded_ms - exact_ms).abs() * JITTER_PART <= exact_ms { rounded_ms } else { exact_ms }
 }
 
-/// Whether a stored start is the length of a delta's interval.
+/// Whether the `start_ms` that is stored with a sample holds the length of an OTLP delta's
+/// interval, rather than a start time or nothing.
 #[must_use]
 pub const fn is_interval(start_ms: i64) -> bool {
     0 < start_ms && start_ms < INTERVAL_MAX_MS

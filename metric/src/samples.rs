@@ -36,27 +36,27 @@ impl SeriesRef {
         Self { at: offset, len }
     }
 
-    /// A reference to the series that has this ordinal on the core that owns it.
+    /// A reference to a series by its ordinal: its number on the core that stores the series.
     #[must_use]
     pub const fn ordinal(ordinal: u32) -> Self {
         Self { at: ordinal, len: BY_ORDINAL }
     }
 
-    /// The ordinal, if the series is referred to by one.
+    /// The series' number on the core that stores it; `None` if this refers to it by its labels.
     #[inline]
     #[must_use]
     pub const fn to_ordinal(self) -> Option<u32> {
         if self.len == BY_ORDINAL { Some(self.at) } else { None }
     }
 
-    /// The number of label bytes; zero for a reference by ordinal.
+    /// The length of the series' encoded labels; zero if this refers to the series by its number.
     #[inline]
     #[must_use]
     pub const fn labels_len(self) -> u32 {
         if self.len == BY_ORDINAL { 0 } else { self.len }
     }
 
-    /// The label bytes in `buffer`; empty for a reference by ordinal.
+    /// The series' encoded labels in `buffer`; empty if this refers to the series by its number.
     #[inline]
     #[must_use]
     pub fn labels_in(self, buffer: &[u8]) -> &[u8] {
@@ -119,7 +119,7 @@ pub struct HistogramRef {
 }
 
 impl HistogramRef {
-    /// The bytes ([`crate::Histogram::encode`]).
+    /// The encoded histogram in `buffer` ([`crate::Histogram::encode`]).
     #[must_use]
     pub fn bytes_in(self, buffer: &[u8]) -> &[u8] {
         let start = self.offset as usize;
@@ -178,13 +178,13 @@ impl Samples {
         self.extras.iter().filter(|placed| placed.extra.histogram.is_some()).count()
     }
 
-    /// Adds a float sample without extras.
+    /// Adds a float sample that has no optional [`Details`], such as a start time.
     #[inline(always)]
     pub fn push(&mut self, sample: Sample) {
         self.all.push(sample);
     }
 
-    /// Adds float samples without extras.
+    /// Adds float samples that have no optional [`Details`], such as start times.
     #[inline(always)]
     pub fn extend(&mut self, samples: impl Iterator<Item = Sample>) {
         self.all.extend(samples);
@@ -209,7 +209,7 @@ impl Samples {
         self.all.push(Sample { series, timestamp, value_bits: 0 });
     }
 
-    /// Adds the extras of the next sample.
+    /// Records the optional parts (native histogram, [`Details`]) of the sample that is added next.
     ///
     /// # Panics
     /// If there are 2^32 samples.
@@ -220,14 +220,14 @@ impl Samples {
             "extras are in the order of their samples, at most one entry for each"
         );
         if position == 0 {
-            // If the first sample has extras, usually all have, like the stamps of late samples in
-            // a backlog.
+            // If the first sample has optional parts, usually all have. For example, all
+            // out-of-order samples of a backlog have their time of arrival.
             self.extras.reserve(self.all.capacity().min(EXTRAS_RESERVED_MAX));
         }
         self.extras.push(PositionedExtra { position, extra });
     }
 
-    /// Sets the details of the last sample.
+    /// Sets the optional attributes, such as the start time, of the last sample in the list.
     ///
     /// # Panics
     /// If there is none.
@@ -249,14 +249,15 @@ impl Samples {
     /// Replaces the content of the native histogram at a position.
     ///
     /// # Panics
-    /// If the sample has no extras.
+    /// If the sample has neither a native histogram nor [`Details`].
     pub fn set_histogram(&mut self, position: usize, histogram: HistogramRef) {
         let found = self.extras.binary_search_by_key(&position, |placed| placed.position as usize);
         self.extras[found.expect("the sample is a histogram")].extra.histogram = Some(histogram);
     }
 
-    /// Sets [`Details::stamp_ms`] for all samples at or before the time `last` that have no stamp
-    /// yet.
+    /// Records `stamp_ms` as the time of arrival of all samples at or before the time `last` that
+    /// have none yet. Of two out-of-order samples with the same timestamp, replicas keep the one
+    /// that arrived later ([`Details::stamp_ms`]).
     pub fn stamp(&mut self, last: Timestamp, stamp_ms: i64) {
         // A fold without an early exit has no branch per sample. That is faster, since nearly
         // always no sample is late.
@@ -277,14 +278,15 @@ impl Samples {
         self.extras = extras;
     }
 
-    /// All samples, without extras.
+    /// The series, time and float value of all samples, without native histograms and [`Details`].
     #[inline]
     #[must_use]
     pub fn as_slice(&self) -> &[Sample] {
         &self.all
     }
 
-    /// All samples, without extras. The caller must not reorder them.
+    /// Like [`Self::as_slice`], but mutable. The caller must not reorder the samples, since their
+    /// native histograms and [`Details`] refer to them by position.
     pub fn as_mut_slice(&mut self) -> &mut [Sample] {
         &mut self.all
     }
@@ -295,7 +297,7 @@ impl Samples {
         Some(&self.extras[found.ok()?].extra)
     }
 
-    /// All samples with their extras.
+    /// All samples, each with its optional parts: a native histogram or [`Details`].
     pub fn iter(&self) -> Iter<'_> {
         self.whole().iter()
     }
@@ -362,13 +364,13 @@ impl<'a> SampleRange<'a> {
         self.samples.is_empty()
     }
 
-    /// The samples, without extras.
+    /// The series, time and float value of the samples, without native histograms and [`Details`].
     #[must_use]
     pub const fn as_slice(&self) -> &'a [Sample] {
         self.samples
     }
 
-    /// The extras of the samples that have any.
+    /// The optional parts (native histogram, [`Details`]) of those samples that have any.
     pub fn extras(&self) -> impl Iterator<Item = &'a Extra> + use<'a> {
         self.extras.iter().map(|placed| &placed.extra)
     }
@@ -384,7 +386,7 @@ impl<'a> SampleRange<'a> {
         Self { samples: &self.samples[..count], extras: &self.extras[..at], ..self }
     }
 
-    /// The samples with their extras.
+    /// The samples, each with its optional parts: a native histogram or [`Details`].
     #[inline]
     #[must_use]
     pub fn iter(&self) -> Iter<'a> {

@@ -236,7 +236,8 @@ impl Side {
         process::exact_cpu_s(self.pid)
     }
 
-    /// Sends the requests of some rounds, all of which have to succeed.
+    /// Writes the samples of `rounds` to the server; a round has one sample of every series. All
+    /// requests have to succeed.
     fn load(&self, bodies: &Bodies, rounds: Range<usize>) -> Result<(), String> {
         let Self { options, target, .. } = self;
         let mut connections = load::connect(options, target)?;
@@ -273,7 +274,8 @@ impl Side {
         }
     }
 
-    /// Repeats `request` for one turn, and returns the server's mean CPU milliseconds per request.
+    /// Repeats `request` until the server has used [`TURN_CPU_S`] of CPU time, or [`REQUESTS_MAX`]
+    /// times. Returns the server's mean CPU milliseconds per request.
     pub(crate) fn turn(&mut self, request: &str) -> Result<f64, String> {
         let begun = self.cpu_s()?;
         let mut requests = 0;
@@ -305,8 +307,9 @@ pub(crate) fn load_us(sides: &[Side], before_s: &[f64], samples: u64) -> Result<
     Ok(used_s.map(|used_s| used_s * 1e6 / samples as f64).collect())
 }
 
-/// Loads the servers in alternating turns, so that a slow period of the machine affects all of them
-/// alike. Returns each server's CPU microseconds per sample.
+/// Writes all samples to the servers, switching between the servers after each portion, so that a
+/// slow period of the machine affects all of them alike. Returns each server's CPU microseconds per
+/// sample.
 fn load_all(options: &Options, sides: &[Side], bodies: &Bodies) -> Result<Vec<f64>, String> {
     let own = sides.iter().map(|side| pair::others(&sides[0].options, &side.options));
     let own = own.collect::<Result<Vec<_>, _>>()?;

@@ -327,7 +327,8 @@ impl Options {
         self.servers.iter().map(side).collect()
     }
 
-    /// The time of the first round, if rounds are `round_ms` apart.
+    /// The timestamp of the first generated sample, if the samples of a series are `round_ms`
+    /// apart.
     pub(crate) fn start_ms(&self, round_ms: i64) -> i64 {
         self.end_ms - round_ms * (self.warm + self.rounds) as i64
     }

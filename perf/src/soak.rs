@@ -93,7 +93,8 @@ pub(crate) fn run(options: &Options) -> Result<(), String> {
         let chunk = Chunk::new(&model, first..options.series.min(first + options.batch));
         lanes[at % options.connections].push(chunk);
     }
-    // Rounds begin just after a whole second, so that a query's range covers whole rounds.
+    // Each round of writes, with one sample of every series, begins just after a whole second. So a
+    // query's range covers whole rounds.
     model.start_ms = sum(&scrape(&metrics, "")?, "m3ring_clock_seconds")? as i64 * 1000 + 1;
     let begun = Instant::now();
     let newest_ms = AtomicI64::new(model.start_ms);
@@ -133,7 +134,8 @@ pub(crate) fn run(options: &Options) -> Result<(), String> {
 }
 
 impl Soak<'_> {
-    /// Writes some rounds while dashboards query, and returns the [`FIGURES`].
+    /// Writes one sample of every series for each of `rounds`, while dashboards query. Returns the
+    /// node's resource usage and latencies during that time, in the order of [`FIGURES`].
     fn turn(&self, lanes: &mut [Vec<Chunk>], rounds: Range<usize>) -> Result<Vec<f64>, String> {
         let is_done = AtomicBool::new(false);
         let mut levels = Vec::new();
@@ -180,7 +182,8 @@ impl Soak<'_> {
         std::thread::sleep(self.round.mul_f64(rounds).saturating_sub(self.begun.elapsed()));
     }
 
-    /// Sends the requests of a lane, which has one connection, evenly spaced within each round.
+    /// In each of `rounds`, sends one write request for each group of series in `lane`. The
+    /// requests use one connection, and are evenly spaced within the round.
     fn write(&self, lane: &mut [Chunk], rounds: &Range<usize>) -> Result<Latencies, String> {
         let mut connection = Connection::open(&self.target)?;
         let mut latencies = Latencies::default();
@@ -214,7 +217,8 @@ impl Soak<'_> {
         bytes.into_iter().map(|bytes| Ok(bytes as f64 / MIB)).chain(gauges).collect()
     }
 
-    /// Fails unless every target has a sample of `up` for each of the last rounds before `end`.
+    /// Fails unless every target has a sample of `up` for each of the last rounds of writes before
+    /// the round number `end`.
     fn count_samples(&self, end: usize) -> Result<(), String> {
         let Self { options, target, model, .. } = self;
         let rounds = end.min(COUNTED_TURNS * options.turn);
@@ -268,8 +272,8 @@ fn sum(exposition: &str, family: &str) -> Result<f64, String> {
     sum.ok_or_else(|| format!("the node has no metric {family}"))
 }
 
-/// Describes each figure that has grown too much from the middle third of the rows to the last
-/// third.
+/// Describes each measurement, such as memory or latency, that has grown too much from the middle
+/// third of the run to the last third.
 fn growths(rows: &[Row]) -> Vec<String> {
     let third = rows.len() / 3;
     let (middle, last) = rows[rows.len() - 2 * third..].split_at(third);

@@ -108,7 +108,7 @@ fn check_flags(invocation: &Invocation, kind: &str) -> Result<(), UsageError> {
     Ok(())
 }
 
-/// The names and values that a flag gives.
+/// The labels that the user has given as `NAME=VALUE` with `flag`, which may be repeated.
 fn labels_of(
     invocation: &Invocation,
     flag: &'static str,
@@ -134,7 +134,7 @@ fn extra_labels(labels: &[(String, String)]) -> String {
     labels.iter().map(parameter).collect::<Vec<_>>().join("&")
 }
 
-/// Where checkpoints are kept.
+/// The directory in which an import saves its progress, so that it can resume.
 pub(super) fn state_dir() -> PathBuf {
     let variable = |name| env(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let home = || variable("HOME").map(|home| home.join(".local/state"));

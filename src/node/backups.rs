@@ -129,8 +129,9 @@ impl Backups {
                         tracing::warn!("{warning}");
                     }
 
-                    // A backup that is not intact counts as a failure, but is not retried early: a
-                    // retry would find the same corrupt files and lost objects.
+                    // A backup that has found corrupt files or missing objects in object storage
+                    // counts as a failure. It is not retried early, since a retry would find the
+                    // same.
                     stats.failures += u64::from(!taken.is_intact());
 
                     let BackupReport { name, files, new_bytes, .. } = taken;

@@ -208,8 +208,9 @@ impl ControlPlane {
         let usage = usage.and_then(|found| Usage::decode(&found.value));
         let usage = usage.unwrap_or_else(Self::no_usage);
 
-        // Cutoffs from `retentionSize` apply only to a standalone node. A replica that once was
-        // standalone ignores them, since it must serve the same data as its peers.
+        // The times before which `retentionSize` has deleted samples apply only to a standalone
+        // node. A replica that once was standalone ignores them, since it must serve the same data
+        // as its peers.
         let size_cutoffs = if cluster_store.is_none() {
             SizeCutoffs::load(&kv).await?
         } else {
@@ -272,20 +273,21 @@ impl ControlPlane {
         Self { node: Some(Rc::clone(node)), ..self }
     }
 
-    /// The time by the clocks of all nodes. Admin requests, the first downsampling windows and an
-    /// aggregator's inputs use it, so that one wrong clock cannot shift the switch to or from an
-    /// aggregator tier.
+    /// The current time according to the clocks of all nodes. Admin requests, the first
+    /// downsampling windows and an aggregator's inputs use it. So one wrong clock cannot shift the
+    /// time at which downsampling moves between the storage nodes and dedicated aggregator nodes.
     fn time(&self) -> ClusterTime {
         let own = || ClusterTime::of_one_clock(time::wall_ns());
         self.node.as_deref().map_or_else(own, DbNode::cluster_time)
     }
 
-    /// The store in the data directory.
+    /// This node's local key-value store, in its data directory.
     pub(super) fn own_store(&self) -> &dyn Kv {
         &self.kv
     }
 
-    /// Brings the namespaces' documents beside the block files up to date.
+    /// Updates the file in each namespace's block directory that records the namespace's number,
+    /// name and options. Namespaces are restored from those files if the KV store is lost.
     pub(super) async fn write_documents(&self) {
         self.documents.write(&self.registered, &self.numbers).await;
     }
@@ -330,8 +332,8 @@ impl ControlPlane {
     /// storage nodes and on the aggregator tier.
     fn rules_digest(&self) -> u32 {
         let digest = self.configured.digest(&self.rules.borrow());
-        // Include the switch, since a node that has missed it would send samples to the wrong
-        // nodes.
+        // Include when downsampling last moved to or from the aggregator nodes, since a node that
+        // has missed that would send samples to the wrong nodes.
         self.switch.borrow().as_ref().map_or(digest, |switch| {
             murmur3_32(digest ^ u32::from(switch.to_tier), &switch.at_ns.to_le_bytes())
         })
@@ -355,12 +357,13 @@ impl ControlPlane {
         Usage { since_s: time::wall_ns().div_euclid(1_000_000_000), ..Usage::default() }
     }
 
-    /// Which metrics queries read, as far as core 0 has collected it.
+    /// The record of which metrics are read by queries, as far as core 0 has collected it from the
+    /// cores.
     pub(super) fn usage(&self) -> Usage {
         self.usage.borrow().clone()
     }
 
-    /// Adds the uses that a core recorded.
+    /// Adds the metrics that one core's queries have read to the node's record of metric usage.
     pub(super) fn add_uses(&self, uses: Uses) {
         self.is_usage_new.set(self.is_usage_new.get() || !uses.is_empty());
         self.usage.borrow_mut().uses.merge(uses);
@@ -387,7 +390,8 @@ impl ControlPlane {
     async fn reload(&self) -> Result<(), Error> {
         let registered = Registry::load(&self.kv).await?;
         let numbers = match &self.cluster_store {
-            // In a cluster, the namespace numbers were copied from etcd together with the registry.
+            // In a cluster, the numeric ids of the namespaces were copied from etcd into the local
+            // store together with the list of namespaces.
             Some(_) => numbers_of(self.kv.get(NUMBERS_KEY).await?.as_ref())?,
             None => self.renumber(&registered).await?,
         };
@@ -417,7 +421,8 @@ impl ControlPlane {
         self.begin_windows(namespaces.iter().filter_map(|namespace| namespace.resolution)).await
     }
 
-    /// The namespace numbers of a standalone node, with one for each registered namespace.
+    /// Assigns a numeric id to each `registered` namespace of a standalone node that has none, and
+    /// records which namespaces were deleted. Saves the ids if they have changed, and returns them.
     async fn renumber(&self, registered: &[NamespaceMetadata]) -> Result<NamespaceNumbers, Error> {
         let mut numbers = self.numbers.borrow().clone();
         let uptime_ms = self.grace_periods.borrow().uptime_ms();
@@ -506,7 +511,8 @@ impl ControlPlane {
         });
     }
 
-    /// If the KV may have changed (`is_behind`), reloads it and sends the new catalog to all cores.
+    /// If the KV may have changed (`is_behind`), reloads it and sends the new namespaces and rules
+    /// to all cores.
     async fn follow(&self, port: &Port<NodeMessage>) -> Result<(), ControlError> {
         if !self.is_behind.get() {
             return Ok(());

@@ -12,9 +12,10 @@ use m3_metric::Span;
 /// A clock step larger than this is logged.
 const CLOCK_STEP: Span = Span::from_s(60);
 
-/// Advances the grace periods while the node runs.
+/// While the node runs, tracks how long expired data has been hidden from queries, and allows its
+/// removal from disk once the grace period `blocks.freeAfter` is over.
 pub(super) async fn run_grace_periods(core: &Core, control_plane: &ControlPlane) {
-    // Holding this pass makes the shutdown wait for the last save.
+    // The shutdown waits until this guard is dropped, and so for the last save.
     let _pass = core.served.enter();
     core.node.shared().uptime.start();
     let mut clock_ns = time::wall_ns();
@@ -39,8 +40,8 @@ pub(super) async fn run_grace_periods(core: &Core, control_plane: &ControlPlane)
         control_plane.note_retention_time(&catalog, core.earliest_clock_ns());
         for store in core.node.store().namespaces() {
             let is_for_inputs = catalog.downsampling.has_only_inputs(store.id());
-            // A namespace with only the inputs of downsampling serves only to recompute windows, so
-            // its grace period need not be longer than its retention.
+            // A namespace that only keeps the inputs for recomputing downsampled values needs no
+            // grace period longer than its retention.
             let most = if is_for_inputs { store.options().retention.0 } else { i64::MAX };
             let limit_ns = store.kept_from(time::wall_ns());
             let free_before_ns = control_plane.note_hidden_before(store.id(), limit_ns, most);

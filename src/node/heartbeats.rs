@@ -68,8 +68,9 @@ struct PeerHeartbeats {
 }
 
 impl PeerHeartbeats {
-    /// The time between two heartbeats to this peer. `up` is the peer's incarnation according to
-    /// its link, or `None` if the link is down.
+    /// The time between two heartbeats to this peer. `up` identifies the peer's current run, as its
+    /// connection reports it; `None` if the connection is down. `is_moving` says whether shards are
+    /// moving between nodes.
     fn interval(&self, up: Option<u64>, is_moving: bool) -> Duration {
         if self.is_outdated {
             HEARTBEAT_EVERY
@@ -96,9 +97,9 @@ pub(super) struct Heartbeats {
     peers: RefCell<BTreeMap<Arc<str>, PeerHeartbeats>>,
 }
 
-/// Fetches the copy of etcd from `node` if that is newer than this node's. If it is older, and this
-/// node is outside the placement, sends this node's copy. `theirs` is the number of changes in the
-/// copy of `node`. After a failure the next heartbeat tries again.
+/// Fetches the copy of etcd's contents that `node` keeps, if that is newer than this node's copy.
+/// If it is older, and this node is outside the placement, sends this node's copy. `theirs` is the
+/// number of changes in the copy of `node`. After a failure the next heartbeat tries again.
 async fn exchange_documents(
     control_plane: &ControlPlane,
     others: &OtherNodes,
@@ -165,9 +166,9 @@ impl Heartbeats {
         let sides = [&others.view.topology, &others.view.tier];
         let is_moving = sides.into_iter().flatten().any(|of| !of.moves().is_empty());
 
-        // Merge old blocks into periods only if all nodes support that and no shard is moving. A
-        // move copies files by their names, and would have to copy newly merged files sample by
-        // sample.
+        // Merge old blocks into files of many days only if all nodes support that and no shard is
+        // moving. A move copies files by their names, and would have to copy newly merged files
+        // sample by sample.
         let is_upgraded =
             |node: &Arc<str>| *node == others.me || self.change(node, |peer| peer.knows_periods);
         self.core.shared.storage.periods.allow(!is_moving && nodes.keys().all(is_upgraded));
@@ -237,8 +238,9 @@ impl Heartbeats {
             Ok::<_, RpcError>((response, trip))
         };
 
-        // On the first contact, check this node's own directory for a rollback before sending the
-        // peer's last known checkpoint. After a rollback here, that checkpoint would be outdated.
+        // A node detects that its data directory was rolled back by the checkpoint that its peers
+        // remember of it. On the first contact, check this node's own directory before telling the
+        // peer what is remembered of it: after a rollback here, that would be outdated.
         if before.responded.is_none() && seen().is_some() {
             exchange(None).await?;
         }

@@ -81,8 +81,8 @@ impl Record {
         Self { dir, version: None, begun_ms: 0, first_ms, passes: 0, stored: 0, loss: None }
     }
 
-    /// This record, or a new one if Prometheus has run in the directory since, as after a rollback
-    /// to Prometheus.
+    /// This record of the import's progress, or a new one that starts over if Prometheus has run in
+    /// the directory since, as after a rollback to Prometheus.
     async fn renewed(self) -> Self {
         let versions = self.version.zip(read_version(&self.dir).await);
         if versions.is_none_or(|(then, now)| then == now && now != reader::IN_USE) {
@@ -92,8 +92,9 @@ impl Record {
         Self::new(self.dir, first_ms)
     }
 
-    /// The time from which all samples are imported after this number of passes. `None` before the
-    /// second pass has ended, and after the last.
+    /// The time from which all samples are imported after this number of `passes`. The first pass
+    /// imports only alerts, and each later one an older time range. `None` before the second pass
+    /// has ended, and after the last.
     fn since_ms(&self, passes: usize) -> Option<i64> {
         AGES_MS.get(passes.checked_sub(2)?).map(|age_ms| self.begun_ms - age_ms)
     }
@@ -219,7 +220,8 @@ impl Import<'_> {
         time::sleep(RETRY_AFTER).await;
     }
 
-    /// Imports the samples of the next pass. Fails if the pass has to be repeated.
+    /// Runs the import's next pass over `dir`, which imports the state of alerts or one time range
+    /// of samples. Fails if the pass has to be repeated.
     async fn read_pass(&mut self, dir: &Path) -> Result<(), String> {
         let pass = self.record.next_pass(&self.core.shared.settings.config);
         if pass.times_ms.is_empty() {

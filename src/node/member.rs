@@ -63,7 +63,8 @@ fn levels(config: &ClientConfig, view: &ClusterView) -> Levels {
 }
 
 impl Worker {
-    /// Uses this view of the cluster from now on. With the first one, the core joins the cluster.
+    /// Uses this view of the cluster from now on. With the first view that it gets, the core joins
+    /// the cluster.
     pub(super) fn adopt_view(self: &Rc<Self>, view: &ClusterView) -> Result<(), IoError> {
         let config = &self.core.shared.settings.config;
         let levels = levels(&config.client, view);
@@ -96,8 +97,8 @@ impl Worker {
 
         if let Some(cluster) = self.core.coordinator.cluster() {
             cluster.set_levels(levels);
-            // Before the topologies, so that no read goes to a replica that lacks samples, not even
-            // for a moment.
+            // Mark the incomplete replicas before the new shard assignments apply, so that no read
+            // goes to a replica that lacks samples, not even for a moment.
             cluster.set_incomplete(view.incomplete.clone());
             cluster.set_topologies(view.topology.clone(), view.tier.clone());
         }
@@ -208,8 +209,8 @@ impl Worker {
         Ok(())
     }
 
-    /// Waits a moment for the links of a core that has just started. Otherwise its first requests
-    /// would find all other nodes down.
+    /// Waits a moment until a core that has just started is connected to the other nodes. Otherwise
+    /// its first requests would find them all down.
     pub(super) async fn wait_for_links(&self) {
         if let Some(member) = self.member.get() {
             let _ = time::timeout(LINKED_WITHIN, member.links.connection_attempted()).await;

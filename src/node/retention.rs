@@ -56,7 +56,8 @@ pub(super) struct Retention {
 }
 
 impl Retention {
-    /// Whether a configured change may come into force at any moment.
+    /// Whether the configuration has new retention rules that are not in force yet and were not
+    /// refused, so that they may come into force at any moment.
     pub(super) fn is_checking_change(&self) -> bool {
         self.core.node.catalog().wanted_retention.is_some() && !self.is_change_refused.get()
     }
@@ -120,9 +121,9 @@ impl Retention {
         let Measurement { report, mut failures } =
             measured.map_err(|error| NotInForce::Failed(error.into()))?;
 
-        // The first policy needs a response from every node: a node of an earlier release would be
-        // left with different settings, and be excluded. Later changes do not wait for missing
-        // nodes, since such a change may be undoing a mistake.
+        // The first retention rules that a cluster gets need a response from every node: a node of
+        // an earlier release would be left with different settings, and be excluded. Later changes
+        // do not wait for missing nodes, since such a change may be undoing a mistake.
         if let Some(why) = failures.pop().filter(|_| catalog.retention_policy().is_empty()) {
             return Err(NotInForce::NodeMissing(why));
         }

@@ -166,9 +166,9 @@ impl SizeRetention {
         if is_new { Ok(()) } else { Err(NotInForce::Unchanged) }
     }
 
-    /// Starts to free the space that holds no visible samples, and returns the plan for deleting
-    /// the rest of the excess. Fails if the limit `is_unconfirmed` and would delete so much that it
-    /// needs a confirmation.
+    /// Starts to free the disk space that holds no samples visible to queries, and plans which
+    /// blocks to delete for the rest of the excess over `retentionSize`. Fails if the limit
+    /// `is_unconfirmed` and would delete so much that the operator must confirm it.
     async fn decide(
         &self,
         measured: &Measured,
@@ -195,7 +195,7 @@ impl SizeRetention {
         if is_unconfirmed && whole.report.needs_force() {
             let error = NotInForce::SizeNeedsForce { percent: whole.report.deleted_percent };
             // Report the problem only if the deletion would need a confirmation even after the
-            // other space is freed.
+            // space without visible samples is freed.
             let is_certain = plan.report.needs_force();
             problems.set(Topic::Retention, "size", is_certain.then(|| error.to_string()));
             return Err(error);

@@ -56,8 +56,8 @@ pub(super) enum Replay {
     Pending(ReplayOptions),
 }
 
-/// Starts core `id` up to the point where it is ready to serve. If it `defers` the replay, it is
-/// only ready for writes.
+/// Starts core `id` up to the point where it is ready to serve. If it `defers` the replay of the
+/// commit log, it is only ready for writes.
 pub(super) async fn begin(
     id: CoreId,
     plan: &CorePlan,
@@ -159,7 +159,8 @@ async fn send_catalog(
     Ok(replies)
 }
 
-/// Receives the first message of a follower core.
+/// On a core other than core 0, waits for the first message of core 0, which has the namespaces,
+/// the rules and the list of block files.
 async fn receive_catalog(
     id: CoreId,
     plan: &CorePlan,
@@ -246,7 +247,8 @@ async fn find_files(
     // removed the commit log, from which `epoch` comes.
     let volume_epoch = epoch.max(last_epoch.saturating_add(1));
     let core_count = plan.shared.storage.shards.core_count;
-    // Each old segment is listed in the register of one core: the core that later releases it.
+    // Each commit log segment of an earlier run is recorded in the file list of one core: the core
+    // that later releases the segment.
     let is_kept = |segment: &&SegmentId| segment.core % core_count == id.0;
     let segments: Vec<_> = plan.listing.segments.iter().filter(is_kept).copied().collect();
     let mut logs = register::all_of(&segments);
@@ -300,8 +302,9 @@ async fn prepare(
 
     let settings = &plan.shared.settings;
     if plan.shared.storage.shards.core_count == 1 && !settings.config.discovery.is_cluster() {
-        // Only a single standalone core validates new series in its store. In all other cases the
-        // router of the core that has received the request validates them.
+        // Only on a standalone node with one core does the store validate the labels of new series.
+        // In all other cases the core that has received the request validates them, before it
+        // routes the samples.
         store.set_label_limits(settings.config.labels);
     }
 

@@ -250,8 +250,8 @@ impl Worker {
         Ok(())
     }
 
-    /// Finishes the replay of `listing` and handles messages, the `early` ones first, until the
-    /// node closes; then closes the log.
+    /// Finishes the replay of the commit log segments in `listing` and handles messages, the
+    /// `early` ones first, until the node closes; then closes the commit log.
     async fn serve(
         self: &Rc<Self>,
         early: Vec<NodeMessage>,

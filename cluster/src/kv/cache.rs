@@ -46,7 +46,8 @@ impl fmt::Debug for CachedKv {
 }
 
 impl CachedKv {
-    /// Reads the copy at `path`, if there is one, and begins to connect. Its directory is created.
+    /// Reads this node's copy of etcd's contents from `path`, if there is one, and begins to
+    /// connect to etcd. The file's directory is created.
     ///
     /// # Errors
     /// [`Error::OtherCluster`] if the copy belongs to another cluster than `options` names. A
@@ -96,7 +97,8 @@ impl CachedKv {
         Ok(Self { etcd, saved })
     }
 
-    /// Writes the copy to disk now, including everything that watches have reported.
+    /// Writes this node's copy of etcd to disk now, including everything that watches have
+    /// reported.
     #[boxed]
     pub async fn save(&self) -> Result<(), Error> {
         if self.content().is_some() {
@@ -105,30 +107,31 @@ impl CachedKv {
         Ok(())
     }
 
-    /// How many changes the copy includes. Of two nodes, the one with fewer is behind.
+    /// How many changes this node's copy of etcd includes. Of two nodes, the one with fewer is
+    /// behind.
     #[must_use]
     pub fn change_count(&self) -> u64 {
         self.etcd.history().count()
     }
 
-    /// Encodes the copy for a node that is behind.
+    /// Encodes this node's copy of etcd, to send it to a node whose copy is older.
     pub fn export(&self) -> Result<Vec<u8>, Error> {
         image::encode(&self.etcd.content().table.borrow())
     }
 
-    /// Adopts another node's copy if it has all changes of this node's copy, and more. Returns
-    /// whether it was adopted.
+    /// Adopts another node's copy of etcd if it has all changes of this node's copy, and more.
+    /// Returns whether it was adopted.
     pub fn import(&self, bytes: &[u8]) -> Result<bool, Error> {
         Ok(self.etcd.advance(image::decode(Path::new("the copy of another node"), bytes)?))
     }
 
-    /// The store without the cache, which admin requests use.
+    /// The client of etcd itself, which bypasses this node's copy. Admin requests use it.
     #[must_use]
     pub fn etcd(&self) -> &EtcdKv {
         &self.etcd
     }
 
-    /// Why this node does not see changes at the moment; `None` if it does.
+    /// Why this node does not see the changes in etcd at the moment; `None` if it does.
     #[must_use]
     pub fn sync_error(&self) -> Option<Error> {
         self.etcd.sync_error()
@@ -148,7 +151,7 @@ struct DiskCopy {
 }
 
 impl DiskCopy {
-    /// Keeps the file in sync with the content.
+    /// Rewrites the file whenever this node's in-memory copy of etcd changes, until `stop` closes.
     async fn follow(self: Rc<Self>, stop: m3_io::Gate) {
         let mut watch = Watch::new(&self.content, "");
         let mut revision = self.content.table.borrow().revision;
@@ -171,7 +174,8 @@ impl DiskCopy {
         }
     }
 
-    /// Writes the file if it differs from the content. Returns whether it did differ.
+    /// Writes this node's in-memory copy of etcd to its file, unless the file has the same
+    /// contents. Returns whether they differed.
     async fn write(&self) -> Result<bool, Error> {
         let _turn = self.turn.acquire(1).await;
         let file = image::encode(&self.content.table.borrow())?;

@@ -89,7 +89,9 @@ pub struct PlanOptions<'a> {
 /// Indexes of nodes in the topology: the primary first, then the second replicas.
 type ReplicaList = Vec<usize>;
 
-/// As [`read_plan`], with options.
+/// Like [`read_plan`], chooses the replicas from which each shard is read. The options can restrict
+/// the plan to some shards, avoid some replicas, or spread a small read over as few nodes as
+/// possible.
 pub fn read_plan_with(
     topology: &Topology,
     level: ReadLevel,
@@ -167,10 +169,11 @@ pub fn read_plan_with(
     Ok(ReadPlan { parts: parts.collect(), not_met })
 }
 
-/// The candidate replica lists for shards whose reachable replicas are `reached`. Each list has at
-/// most `wanted` replicas, and no two lists have the same primary. Only the lists with the lowest
-/// penalty are returned, and only the local node's if it can serve the shards alone. The caller
-/// picks one list by the shard's number.
+/// The candidate lists of replicas to read from, for shards whose reachable replicas are `reached`.
+/// Each list has at most `wanted` replicas and begins with a different primary: the replica that
+/// evaluates the query, to which the others send their samples. Only the lists with the lowest sum
+/// of `penalty` are returned, and only the local node's if it can serve the shards alone. The
+/// caller picks one list by the shard's number.
 fn choices(
     reached: &[usize],
     wanted: u32,

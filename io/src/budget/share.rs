@@ -151,8 +151,9 @@ impl Share {
         TABLE[self as usize].1
     }
 
-    /// The size of this share in bytes. A `limit` of 0 means that memory is unlimited; the result
-    /// is then the share's `bytes_min`, or 0 if it has none.
+    /// The bytes of the memory `limit` that are allotted to this purpose: a fixed fraction, within
+    /// bounds. A `limit` of 0 means that memory is unlimited; the result is then the lower bound
+    /// `bytes_min`, or 0 if there is none.
     #[inline]
     #[must_use]
     pub fn of(self, limit: u64) -> u64 {
@@ -162,8 +163,9 @@ impl Share {
         if self == Self::OpenFiles && limit > 0 { bytes.min(2 * part) } else { bytes }
     }
 
-    /// Like [`Self::of`], but a `limit` of 0 (unlimited) gives the share's `bytes_max`, or more
-    /// than any machine has if there is no such bound.
+    /// Like [`Self::of`], the bytes of the memory `limit` that are allotted to this purpose. But a
+    /// `limit` of 0 (unlimited) gives the upper bound `bytes_max`, or more than any machine has if
+    /// there is no such bound.
     #[must_use]
     pub fn of_or_unlimited(self, limit: u64) -> u64 {
         self.of(if limit == 0 { u64::MAX } else { limit })

@@ -92,9 +92,9 @@ impl Queue {
         self.last_drop = Some((now, cause));
     }
 
-    /// Takes the next entry, which must be passed to [`Self::complete`] before another is taken. A
-    /// notice is returned only if a line waits behind it, so that a notice whose write fails is not
-    /// retried in an endless loop.
+    /// Takes the next entry to write: a log line, or a notice of how many lines were dropped. It
+    /// must be passed to [`Self::complete`] before another is taken. A notice is returned only if a
+    /// line waits behind it, so that a notice whose write fails is not retried in an endless loop.
     pub(crate) fn take(&mut self, now: Monotonic) -> Option<Entry> {
         debug_assert!(self.taken_at.is_none(), "one entry is written at a time");
         if self.lines.is_empty() {

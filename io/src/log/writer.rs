@@ -107,7 +107,8 @@ impl Writer {
         }
     }
 
-    /// Accepts no more lines, and waits until the queue is empty or the last step has ended.
+    /// Accepts no more log lines, and waits until the queued ones are written or the last of
+    /// `steps` has timed out. Each step first drops the oldest lines beyond its size limit.
     pub(super) fn finish(&self, steps: &[ExitStep]) {
         self.is_finished.store(true, Ordering::Relaxed);
 

@@ -79,9 +79,9 @@ impl Rotation {
         v4.max(self.addresses.len() - v4) > 1
     }
 
-    /// Replaces the addresses by those of a new lookup. The kept address comes first, then new
-    /// addresses, then known addresses in their previous order. The lookup's own order applies only
-    /// to new addresses, since DNS servers shuffle it.
+    /// Replaces the addresses by those of a new lookup. The address that [`Self::keep_last`] has
+    /// marked as working comes first, then new addresses, then known addresses in their previous
+    /// order. The lookup's own order applies only to new addresses, since DNS servers shuffle it.
     fn update(&mut self, mut resolved: Vec<SocketAddr>) {
         let kept = self.kept.take();
         let position = |addr: &SocketAddr| self.addresses.iter().position(|known| known == addr);

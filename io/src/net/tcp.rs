@@ -223,8 +223,9 @@ impl Shared {
         }
     }
 
-    /// Marks an accepted connection as idle, and so as evictable, if nothing was read since its
-    /// last write and it is not exempt.
+    /// Marks an accepted connection as idle, so that it may be closed to make room for a new one.
+    /// Does so only if nothing was read since its last write, and [`TcpStream::keep`] was not
+    /// called.
     fn note_idle(self: &Rc<Self>) {
         if self.place.is_some() && self.is_quiet.get() && !self.is_kept.get() {
             self.idle.borrow_mut().get_or_insert_with(|| IdleGuard::begin(self));
@@ -329,7 +330,7 @@ impl TcpStream {
         }
 
         // The non-blocking connect does not wait for the server, but resolving the path can hang on
-        // its mount. So it runs as an external call.
+        // its mount. So it runs on a thread of its own, with a timeout.
         let address = SockAddr::unix(path).map_err(context)?;
         let connect = move || {
             let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
@@ -470,7 +471,8 @@ impl TcpStream {
         }
     }
 
-    /// Exempts an accepted connection from idle eviction, for a peer that would reconnect at once.
+    /// Keeps an accepted connection from being closed, while it is idle, to make room for a new
+    /// one. For a peer that would reconnect at once.
     pub fn keep(&self) {
         self.shared.is_kept.set(true);
     }

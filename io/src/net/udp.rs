@@ -174,7 +174,8 @@ impl UdpSocket {
 pub struct UdpReservation(Mutex<Option<Socket>>);
 
 impl UdpReservation {
-    /// Reserves `addr`. Needs no runtime.
+    /// Reserves the UDP address `addr`, so that no other process can bind it before the cores do.
+    /// Needs no async runtime.
     pub fn take(addr: SocketAddr) -> Result<UdpReservation, IoError> {
         #[cfg(debug_assertions)]
         if let Some(world) = crate::sim::current() {

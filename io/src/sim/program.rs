@@ -108,7 +108,8 @@ impl World {
         }
     }
 
-    /// Does one step. A panic on a core ends its program; any other is a failed test.
+    /// Advances the simulation by one poll of a task, or to the next timer. A panic on a simulated
+    /// core ends that machine's program; any other panic fails the test.
     pub(super) fn turn(&self) {
         let Err(payload) = catch_unwind(AssertUnwindSafe(|| self.step())) else { return };
         match self.executor.leave() {

@@ -21,9 +21,10 @@ pub(super) fn print_row(title: &str, row: &[f64]) {
     println!("| {title} | {} |", cells.join(" | "));
 }
 
-/// Describes each figure that has grown too much. Each part of the run counts with its median, so
-/// that a spike does not count as growth. The highest of the `earlier` parts is compared with the
-/// lowest of the `later` parts, so that a figure that rises and falls does not count either.
+/// Describes each measurement of `figures`, such as memory, that has grown too much. Each part of
+/// the run counts with its median, so that a spike does not count as growth. The highest of the
+/// `earlier` parts is compared with the lowest of the `later` parts, so that a measurement that
+/// rises and falls does not count either.
 pub(super) fn growths(figures: &[Figure], earlier: &[&[Row]], later: &[&[Row]]) -> Vec<String> {
     let growth = |(at, Figure(name, factor, amount)): (usize, &Figure)| {
         let level = |rows: &&[Row]| {

@@ -184,7 +184,7 @@ impl Year<'_> {
         }
     }
 
-    /// The [`FIGURES`] at the end of a day.
+    /// The node's resource usage and query costs at the end of `day`, in the order of [`FIGURES`].
     fn measure(&self, day: i64) -> Result<Row, String> {
         let pid = self.node.pid()?;
         let usage = Usage::of(pid)?;
@@ -264,7 +264,8 @@ impl Year<'_> {
     }
 }
 
-/// The samples of one step.
+/// The samples to write for the half day that begins at `first_s`. Some series exist only on this
+/// `day`.
 fn samples(day: i64, first_s: i64) -> Samples {
     let mut samples = Samples::default();
     let mut push = |labels: &[(&str, &str)]| {

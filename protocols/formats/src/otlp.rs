@@ -582,7 +582,8 @@ impl Export<'_> {
         Ok(PointTime { time: time + offset, is_stale: flags & 1 == 1 })
     }
 
-    /// The nanoseconds to add to the timestamps of the current export's deltas, from 1 to 999,999.
+    /// The nanoseconds to add to the timestamps of the delta points in the current OTLP request (an
+    /// export), from 1 to 999,999.
     ///
     /// Two replicas of an application may send equal resources and times. So the offset is a hash
     /// of the whole export: a retry gets the same offset and overwrites itself, while another

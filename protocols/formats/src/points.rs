@@ -46,17 +46,18 @@ struct PointStart {
 }
 
 impl Points {
-    /// Starts a new point at position `sample`.
+    /// Records that the samples of a new OTLP data point begin at the index `sample` of the batch.
     pub(crate) fn begin(&mut self, sample: usize) {
         self.starts.push(PointStart { sample, is_point: true });
     }
 
-    /// Cancels the last point, which has no samples.
+    /// Forgets the OTLP data point that was begun last, which has produced no samples.
     pub(crate) fn cancel(&mut self) {
         self.starts.pop();
     }
 
-    /// Ends the last point at position `sample`.
+    /// Records that the samples of the last OTLP data point end before the index `sample` of the
+    /// batch.
     pub(crate) fn end(&mut self, sample: usize) {
         self.starts.push(PointStart { sample, is_point: false });
     }
@@ -79,7 +80,7 @@ impl Points {
         self.starts.partition_point(|begin| begin.sample <= sample)
     }
 
-    /// How many points and samples `batch` has at which times.
+    /// For the timestamps in `batch`, how many OTLP data points and how many samples have each.
     pub fn times(&self, batch: &WriteBatch) -> PointTimes {
         let mut times = PointTimes::default();
         let all = batch.samples.as_slice();
@@ -119,9 +120,9 @@ impl PointTimes {
         }
     }
 
-    /// Converts a number of rejected samples into a number of points. The rejected samples are the
-    /// request's newest if `are_newest`, and otherwise its oldest. Returns `samples` if the format
-    /// has no points.
+    /// Converts a number of rejected samples into a number of OTLP data points, of which one
+    /// histogram gives many samples. The rejected samples are the request's newest if `are_newest`,
+    /// and otherwise its oldest. Returns `samples` if the request was not OTLP.
     #[must_use]
     pub fn rejected(&self, samples: u64, are_newest: bool) -> u64 {
         if self.0.is_empty() {

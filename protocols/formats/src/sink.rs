@@ -115,13 +115,15 @@ impl<'a> Sink<'a> {
         }
     }
 
-    /// Whether the common labels of a sample are needed.
+    /// Whether the decoder must build the labels of the samples. It need not if the batch
+    /// identifies series by fingerprints alone.
     pub(crate) const fn needs_labels(&self) -> bool {
         !matches!(self.naming, Naming::Names(_))
     }
 
-    /// Declares that the request's `bytes`, together with `context`, determine the common labels of
-    /// the following samples, and fingerprints them. Call this whenever the common labels change.
+    /// Fingerprints the labels that the following samples have in common, such as the tags of an
+    /// Influx line. The fingerprint is computed from the request's raw `bytes` and from `context`,
+    /// which together must determine those labels. Call this whenever the common labels change.
     pub(crate) fn set_common_bytes(&mut self, spelling: Spelling, context: &[u8], bytes: &[u8]) {
         if let Naming::Both(key) | Naming::Names(key) = self.naming {
             self.sent = NamePart::common(key, spelling, context, bytes);
@@ -162,12 +164,12 @@ impl<'a> Sink<'a> {
         Some(())
     }
 
-    /// See [`WriteBatch::has_deltas`].
+    /// Marks the batch as having OTLP points of delta temporality ([`WriteBatch::has_deltas`]).
     pub(crate) const fn note_deltas(&mut self) {
         self.batch.has_deltas = true;
     }
 
-    /// Sets the details of the following samples.
+    /// Sets the optional attributes, such as the start time, of the samples that are added next.
     pub(crate) const fn set_details(&mut self, details: Details) {
         self.details = details;
     }
@@ -341,7 +343,7 @@ impl CommonLabels {
         self.labels.push(Label { start, name, value: value_start..end });
     }
 
-    /// The labels as bytes, which are canonical once they are sealed.
+    /// The encoded labels. They are sorted and validated only after [`Self::seal`].
     pub(crate) fn as_bytes(&self) -> &[u8] {
         &self.encoded
     }

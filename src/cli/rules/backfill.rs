@@ -112,7 +112,8 @@ pub(in crate::cli) fn run(invocation: &Invocation) -> Outcome {
         target: &target,
         observer: &mut view,
     };
-    // The import needs a checkpoint, but never saves it, since the rules' parts have no version.
+    // An import needs a checkpoint for resuming, but this one is never saved: a rule's results may
+    // differ from one run to the next.
     let mut checkpoint = Checkpoint::new(&import::state_dir(), "rules backfill");
     let result = backfill.run(&mut checkpoint, invocation.has("force"), &mut counts);
     view.erase();
@@ -264,8 +265,8 @@ impl Source for Backfill {
         Ok(parts.collect())
     }
 
-    /// Returning `false` makes the import wait for its writes before each part, so that a rule can
-    /// read the results of earlier rules.
+    /// Returning `false` makes the import wait for its pending writes before it evaluates each
+    /// rule, so that a rule can read the results of earlier rules.
     fn is_ordered(&self) -> bool {
         false
     }

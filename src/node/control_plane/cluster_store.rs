@@ -134,7 +134,7 @@ impl ClusterStore {
         &self.host_id
     }
 
-    /// The key of the namespaces' numbers.
+    /// The etcd key of the document that assigns a numeric id to each namespace.
     pub(super) fn numbers_key(&self) -> String {
         self.scope.own_key(NUMBERS)
     }
@@ -207,15 +207,16 @@ impl ClusterStore {
         matches!(self.store.sync_error(), Some(Error::RolledBack))
     }
 
-    /// Whether a document concerns this node.
+    /// Whether this node uses the etcd key `key`: a setting, a placement or another document of its
+    /// cluster.
     fn concerns(&self, key: &str) -> bool {
         key.starts_with(&self.scope.setting_key(""))
             || key.starts_with(&self.scope.own_key(""))
             || PLACED.iter().any(|service| key == self.scope.placement_key(*service))
     }
 
-    /// Applies an event of the watch to `watched`. Returns whether the event is a full resync, or
-    /// changes a document that concerns this node.
+    /// Applies an event of the etcd watch to `watched`, the keys as the watch has reported them.
+    /// Returns whether the event is a full resync, or changes a key that this node uses.
     pub(super) fn take(&self, event: Event) -> bool {
         if let Event::Stale { since } = event {
             self.stale_since.set(Some(since));
@@ -269,7 +270,8 @@ impl ClusterStore {
         !there.iter().any(is_old) && !adopted.iter().any(is_gone)
     }
 
-    /// All documents that concern this node, read from etcd itself.
+    /// All keys and values that this node uses, read from etcd itself and not from this node's
+    /// copy.
     async fn list(&self) -> Result<Vec<(String, Versioned)>, Error> {
         let mut all = self.etcd().list(&self.scope.setting_key("")).await?;
         all.extend(self.etcd().list(&self.scope.own_key("")).await?);
@@ -310,7 +312,7 @@ impl ClusterStore {
         }
     }
 
-    /// Assigns every registered namespace a number, and records which ones are deleted.
+    /// Assigns every registered namespace a numeric id in etcd, and records which ones are deleted.
     pub(super) async fn assign_numbers(&self, uptime_ms: u64) -> Result<(), Error> {
         self.change_numbers(|registered, numbers| {
             numbers.reconcile(registered, uptime_ms);
@@ -318,7 +320,8 @@ impl ClusterStore {
         .await
     }
 
-    /// Updates the cluster's namespace numbers. `change` gets the current registry and numbers.
+    /// Updates the document in etcd that assigns a numeric id to each namespace. `change` gets the
+    /// registered namespaces and the current ids.
     pub(super) async fn change_numbers(
         &self,
         change: impl Fn(&[NamespaceMetadata], &mut NamespaceNumbers),
@@ -406,12 +409,13 @@ async fn connector(tls: &EtcdTls) -> Result<Option<Connector>, EtcdOptionsError>
     connector.map(Some).map_err(EtcdOptionsError::Tls)
 }
 
-/// Decodes the cluster's namespace numbers.
+/// Decodes the cluster's document that assigns a numeric id to each namespace.
 pub(super) fn numbers_of(stored: Option<&Versioned>) -> Result<NamespaceNumbers, Error> {
     decode_numbers(NUMBERS, stored)
 }
 
-/// Decodes the namespace numbers under `key`. A missing document means there are no namespaces.
+/// Decodes the numeric ids of the namespaces, which were `stored` under `key`. A missing document
+/// means there are no namespaces.
 pub(super) fn decode_numbers(
     key: &str,
     stored: Option<&Versioned>,

@@ -21,8 +21,9 @@ impl ControlPlane {
         u64::try_from(self.free_after.as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Advances the grace periods to the node's current total uptime. Returns how many milliseconds
-    /// of uptime have passed since the last call.
+    /// Advances the grace periods, for which expired or deleted data stays on disk, to the node's
+    /// current total uptime. Returns how many milliseconds of uptime have passed since the last
+    /// call.
     pub(in crate::node) fn advance_grace_periods(&self) -> u64 {
         let passed_ms = self.exact_uptime_ms().saturating_sub(self.uptime_ms());
         self.grace_periods.borrow_mut().add_uptime(passed_ms);
@@ -49,9 +50,9 @@ impl ControlPlane {
         self.extents.borrow().get(&id).is_some_and(|extent| !extent.is_empty())
     }
 
-    /// Records that a namespace hides its data before `limit_ns`. Returns the time before which
-    /// data has been hidden for the whole grace period, and so may be freed. The grace period is
-    /// `blocks.freeAfter`, but at most `most_ns`.
+    /// Records that a namespace's data before `limit_ns` has expired, and is hidden from queries.
+    /// Returns the time before which data has been hidden for the whole grace period, and so may be
+    /// removed from disk. The grace period is `blocks.freeAfter`, but at most `most_ns`.
     pub(in crate::node) fn note_hidden_before(
         &self,
         namespace: NamespaceId,
@@ -62,12 +63,14 @@ impl ControlPlane {
         self.grace_periods.borrow_mut().note(namespace.0, limit_ns, free_after_ms)
     }
 
-    /// Saves the grace periods to the KV if a save is due. `is_last` forces the save, as at
+    /// Saves to the KV for how long expired data has been hidden from queries, if a save is due.
+    /// The data is removed from disk after a grace period. `is_last` forces the save, as at
     /// shutdown.
     pub(in crate::node) async fn save_grace_periods(&self, is_last: bool) {
         let uptime_ms = self.grace_periods.borrow().uptime_ms();
         let every_ms = match self.free_after_ms() {
-            // Save even without a grace period: other timers also depend on the saved uptime.
+            // Save even if `blocks.freeAfter` is zero: other timers also depend on the saved
+            // uptime.
             0 => GRACE_SAVED_EVERY_MAX_MS,
             ms => (ms / GRACE_SAVES).clamp(GRACE_SAVED_EVERY_MIN_MS, GRACE_SAVED_EVERY_MAX_MS),
         };
@@ -90,9 +93,10 @@ impl ControlPlane {
         }
     }
 
-    /// Purges the deleted namespaces whose grace period is over, with their data. If disk space
-    /// `is_short`, also purges the namespace that was deleted first, before its grace period is
-    /// over. Also drops an implicit namespace that is empty and no longer written to.
+    /// Removes for good, with their data, the namespaces that were deleted more than
+    /// `blocks.freeAfter` ago. If disk space `is_short`, also removes the namespace that was
+    /// deleted first, before that time is over. Also drops the implicit namespace, which takes the
+    /// writes while no unaggregated one exists, once it is empty and no longer written to.
     pub(in crate::node) async fn purge_deleted(
         &self,
         port: &Port<NodeMessage>,
@@ -164,7 +168,8 @@ impl ControlPlane {
         Ok(())
     }
 
-    /// The namespace numbers without the namespaces to purge; `None` if there are none to purge.
+    /// The table of namespace ids without the namespaces that are now to be removed for good;
+    /// `None` if there are none. If disk space `is_short`, one deleted namespace is removed early.
     fn without_purged(&self, is_short: bool) -> Option<NamespaceNumbers> {
         let mut numbers = self.numbers.borrow().clone();
         let uptime_ms = self.grace_periods.borrow().uptime_ms();
@@ -173,8 +178,9 @@ impl ControlPlane {
             numbers.deleted.remove(0);
         }
 
-        // Only a standalone node drops an empty implicit namespace. In a cluster, another node may
-        // have samples in it.
+        // The implicit namespace takes the writes until an unaggregated one is created. Only a
+        // standalone node drops it then if it is empty: in a cluster, another node may have samples
+        // in it.
         let is_standalone = self.cluster_store.is_none();
         let has_other = is_standalone && numbers.kinds.values().any(|kind| !kind.is_aggregated);
         numbers.implicit =
@@ -182,7 +188,8 @@ impl ControlPlane {
         (numbers != *self.numbers.borrow()).then_some(numbers)
     }
 
-    /// Logs the namespaces that were deleted or restored, compared with the numbers `before`.
+    /// Logs the namespaces that were deleted or restored since `before`, the previous table of
+    /// namespace ids.
     pub(super) async fn log_deletions(&self, before: &NamespaceNumbers) {
         let now = self.numbers.borrow().clone();
         let was_there = |number| before.by_name.values().any(|known| *known == number);
@@ -252,7 +259,7 @@ impl ControlPlane {
         total.map_or_else(|| self.uptime_ms(), |total| total.as_millis() as u64)
     }
 
-    /// The total uptime to which the grace periods were last advanced.
+    /// The node's uptime over all its runs, as of the last [`Self::advance_grace_periods`].
     pub(in crate::node) fn uptime_ms(&self) -> u64 {
         self.grace_periods.borrow().uptime_ms()
     }

@@ -52,9 +52,9 @@ struct PolicyDocument {
     freed: FreedUntil,
 }
 
-/// The document that puts `policy` into force. For the rules that `policy` removes, the document
-/// records up to which time they may have freed raw samples, since queries of those times must keep
-/// reading the downsampled namespaces.
+/// The KV document that puts the retention rules `policy` into force. For each current rule that
+/// `policy` removes, the document records up to which time that rule may have deleted raw samples,
+/// since queries of those times must keep reading the downsampled namespaces.
 fn policy_document(catalog: &Catalog, policy: &Policy, clock_ns: i64) -> Vec<u8> {
     let mut downsampled = catalog.downsampled_until_ns.clone();
     let mut freed = catalog.freed_until.clone();
@@ -79,9 +79,9 @@ fn policy_document(catalog: &Catalog, policy: &Policy, clock_ns: i64) -> Vec<u8>
     document.to_string().into_bytes()
 }
 
-/// Makes queries of all times before now read the aggregated namespaces with these `numbers`. This
-/// is for a recovery from the bucket, after which it is unknown whether earlier retention rules
-/// have freed the raw samples and left only downsampled ones.
+/// Makes queries of all times before now read the aggregated namespaces whose ids are `numbers`.
+/// This is for a recovery from object storage, after which it is unknown whether retention rules of
+/// the past have deleted the raw samples and left only downsampled ones.
 pub(super) async fn assume_downsampled(
     kv: &dyn Kv,
     numbers: impl Iterator<Item = u32>,
@@ -108,8 +108,9 @@ impl ControlPlane {
         catalog.with_retention_policy(in_force, Policy { rules, tenants })
     }
 
-    /// Loads the policy in force from the KV, and starts a grace period if the policy has changed.
-    /// Only the namespaces of `catalog` are used.
+    /// Loads the retention rules in force from the KV. If they have changed, starts a grace period,
+    /// during which the samples that they hide stay on disk. Only the namespaces of `catalog` are
+    /// used.
     pub(super) async fn reload_retention(&self, catalog: &Catalog) -> Result<(), Error> {
         let key = Scope::default().setting_key(POLICY_SETTING);
         let stored = self.kv.get(&key).await?.map(|found| serde_json::from_slice(&found.value));
@@ -186,8 +187,9 @@ impl ControlPlane {
         self.follow(port).await
     }
 
-    /// Records the time `clock_ns` in the grace period of the retention rules, and updates
-    /// `earliest_now_ns`.
+    /// Records that the retention rules were applied at the time `clock_ns`. Sets `earliest_now_ns`
+    /// to the earliest such time within the last `blocks.freeAfter`: samples that had expired by
+    /// then have been hidden long enough to be removed from disk.
     pub(in crate::node) fn note_retention_time(&self, catalog: &Catalog, clock_ns: i64) {
         let note = |_| {
             self.note_hidden_before(
@@ -199,8 +201,9 @@ impl ControlPlane {
         self.retention_rules.earliest_now_ns.set(catalog.retentions.as_ref().map(note));
     }
 
-    /// Describes the samples that the rules of `catalog` have hidden for the whole grace period,
-    /// and that may be freed. `None` if nothing may be freed now.
+    /// Describes the samples that the retention rules of `catalog` have hidden from queries for all
+    /// of `blocks.freeAfter`, and that may be removed from disk. `None` if nothing may be removed
+    /// now.
     pub(in crate::node) fn expiry(&self, catalog: &Catalog, clock_ns: i64) -> Option<Expiry> {
         let in_force = &catalog.retentions.as_ref().filter(|_| !self.is_behind.get())?.policy;
         let wanted = catalog.wanted_retention.as_ref().unwrap_or(in_force);

@@ -74,15 +74,15 @@ impl ControlPlane {
         self.size_cutoffs.borrow().clone()
     }
 
-    /// Replaces the state in memory, without saving it. `state` may differ from the current state
-    /// only in its clock and its file system size.
+    /// Replaces the state of `retentionSize` in memory, without saving it. `state` may differ from
+    /// the current state only in its clock reading and its file system size.
     pub(in crate::node) fn note_size_state(&self, state: SizeCutoffs) {
         let before = self.size_cutoffs.replace(state);
         debug_assert_eq!(before.cutoffs_ns, self.size_cutoffs.borrow().cutoffs_ns);
     }
 
-    /// Saves the state to the KV. A failure is harmless: the next run then starts with an older
-    /// clock, and keeps more samples for a while.
+    /// Saves the state of `retentionSize` to the KV. A failure is harmless: the next run then
+    /// starts with an older clock reading, and keeps more samples for a while.
     pub(in crate::node) async fn save_size_state(&self) {
         let document = self.size_cutoffs.borrow().encode();
         if let Err(error) = self.kv.set(KEY, document).await {
@@ -90,8 +90,8 @@ impl ControlPlane {
         }
     }
 
-    /// Stores the cutoffs, sends them to all cores in a new catalog, and removes the files before
-    /// the cutoffs.
+    /// Stores `cutoffs`, for each namespace the time before which `retentionSize` deletes its
+    /// samples. Then sends them to all cores, and removes the files before those times.
     pub(in crate::node) async fn set_size_cutoffs(
         &self,
         port: &Port<NodeMessage>,

@@ -174,8 +174,9 @@ impl ControlPlane {
             return Ok(false);
         }
 
-        // A node may join with an outdated file. So the first file that it ever reads is marked as
-        // already shared, and applies only if the cluster has no limits yet.
+        // A node may join a cluster with an outdated file. So the first file that it ever reads is
+        // treated as if it had already been published to etcd, and applies only if the cluster has
+        // no limits yet.
         let is_first = section.own.replace(Some(file)).is_none() && !is_edited;
         section.is_shared.set(is_first);
         self.tenants.is_saved_as_shared.set(None);
@@ -183,7 +184,8 @@ impl ControlPlane {
         Ok(true)
     }
 
-    /// Stores the last valid file, if it has changed. After an error the next reload tries again.
+    /// Saves the last valid contents of the tenants' overrides file in the node's local store, if
+    /// they have changed. After an error the next reload tries again.
     async fn save_overrides(&self) {
         let section = &self.configured.overrides;
         let is_shared = section.is_shared.get();

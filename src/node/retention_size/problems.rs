@@ -40,7 +40,8 @@ pub(super) struct SizeProblems {
 }
 
 impl SizeProblems {
-    /// Reports on a check that has carried out `plan`.
+    /// Updates the problems that are shown to the operator about `retentionSize`, after a check of
+    /// the disk usage has deleted what `plan` says.
     pub(super) fn update(
         &mut self,
         core: &Core,
@@ -175,9 +176,9 @@ fn short_history(core: &Core, report: &SizeReport) -> Option<String> {
     })
 }
 
-/// Reports a deletion of unexpired raw samples although the limit has room for the whole retention,
-/// a case that [`short_history`] does not report. It happens because a merged period is deleted as
-/// a whole.
+/// Reports a deletion of unexpired raw samples although `retentionSize` has room for the whole
+/// retention, a case that [`short_history`] does not report. It happens because old blocks are
+/// merged into files of many days, each of which is deleted as a whole.
 fn deleted_period(measured: &Measured, plan: &SizePlan) -> Option<String> {
     let raw = measured.usage.namespaces.iter().find(|namespace| !namespace.is_aggregated)?;
     let cutoff_ns = *plan.cutoffs_ns.get(&raw.id)?;

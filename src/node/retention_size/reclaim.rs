@@ -62,9 +62,10 @@ impl Reclaimer {
         }
     }
 
-    /// How many bytes may still be freed by other means before the wait ends, so that no visible
-    /// samples should be deleted for them. `u64::MAX` if the amount is unknown. Starts a wait if
-    /// `plan` would delete visible samples.
+    /// How many bytes flushes, compactions and the removal of deleted or expired samples may still
+    /// free, so that `retentionSize` should delete no visible samples for those bytes. `u64::MAX`
+    /// if the amount is unknown. The wait for them starts when `plan` would first delete visible
+    /// samples, and is limited.
     pub(super) fn awaited_bytes(&self, measured: &Measured, plan: &SizePlan) -> u64 {
         if plan.lost_bytes == 0 || plan.frees_nothing {
             self.end_wait();
@@ -122,8 +123,9 @@ impl Reclaimer {
         })
     }
 
-    /// The samples that the retention rules in force hide now. `None` if there are no rules, or if
-    /// those samples were already freed during this wait.
+    /// The samples that the retention rules in force hide from queries now. `None` if there are no
+    /// rules, or if those samples were already removed from disk during `wait`, the current attempt
+    /// to get below `retentionSize` without deleting visible samples.
     fn expiry(&self, wait: &Wait) -> Option<Expiry> {
         let catalog = self.retention.core.node.catalog();
         let retentions = catalog.retentions.clone()?;
@@ -134,8 +136,9 @@ impl Reclaimer {
         })
     }
 
-    /// Waits until a check has found hidden or deleted samples, and frees a part of them. The
-    /// caller must then run another check, which decides whether more has to be freed.
+    /// Waits until a check of `retentionSize` has found deleted samples, or ones that retention
+    /// rules hide, and removes a part of them from disk. The caller must then run another check,
+    /// which decides whether more has to be freed.
     pub(super) async fn free_some(&self, blocks: &mut ExpiredBlocks) {
         while !self.has_work.take() {
             self.wakeup.notified().await;

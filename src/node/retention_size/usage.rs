@@ -194,9 +194,10 @@ impl SizeRetention {
         }
         let clock = clock.advanced(time::now().since(read_at), wall_ns);
 
-        // If the blocks after a clock jump take much of the limit, accept the jump now: so many
-        // samples cannot be kept until the jump has lasted long enough. The first block after the
-        // trusted time is not counted, since the trusted time may be a little behind.
+        // A forward jump of the wall clock is usually trusted only after it has lasted a while. If
+        // the blocks after the jump take much of the size limit, trust it now: so many samples
+        // cannot be kept that long. The first block after the trusted time is not counted, since
+        // that time may be a little behind.
         let after_jump = clock.now_ns(wall_ns)..=wall_ns;
         let bytes_after_jump = listed.iter().flat_map(|(.., files)| {
             let blocks = files.blocks.iter().filter(|((_, first), _)| after_jump.contains(first));
@@ -236,8 +237,8 @@ impl SizeRetention {
 
 type Listed = (NamespaceId, StoreOptions, Files);
 
-/// The disk usage of a namespace, with all its samples marked as needed. The caller then sets
-/// `needed_from_ns`.
+/// The disk usage of a namespace. All its samples are marked as ones that `retentionSize` must not
+/// delete; the caller then narrows that by setting `needed_from_ns`.
 fn usage_of(
     catalog: &Catalog,
     (id, options, files): Listed,
@@ -277,8 +278,8 @@ fn files_in(dir: &Path, epoch: u32) -> io::Result<Files> {
         }
     }
 
-    // Sort a merged period's file before the files of late samples within that period. Those files
-    // are counted with the period, since they are deleted together.
+    // Sort a file that was merged from many blocks before the files of late samples within its time
+    // range. Those files are counted with the merged file, since they are deleted together.
     by_part
         .values_mut()
         .for_each(|all| all.sort_by_key(|(of, _)| (of.start_ns, Reverse(of.last_ns))));

@@ -155,7 +155,8 @@ struct SelectedPart {
 }
 
 impl SelectedPart {
-    /// The fraction of the whole import that is done once `size` of this part has been read.
+    /// The fraction of the whole import that is done once `size` of this part of the source, such
+    /// as a block or a file, has been read.
     fn done(&self, size: u64) -> Option<f64> {
         let size = self.size_before.saturating_add(size.min(self.part.size));
         (self.size_of_all > 0).then(|| size as f64 / self.size_of_all as f64)

@@ -219,8 +219,8 @@ impl Link {
 
     /// Waits for a connection; fails once all endpoints have been tried since this call.
     async fn connected_soon(&self) -> Result<Rc<Channel>, Error> {
-        // Wait for two rounds to fail: the current round may have tried some endpoints before this
-        // call.
+        // Wait for two rounds over all endpoints to fail: the current round may have tried some
+        // endpoints before this call.
         let last = self.rounds.get() + 2;
         loop {
             let changed = self.changed.notified();

@@ -8,7 +8,8 @@ fn three_nodes() -> Topology {
     Topology::new(&placement(&["a", "b", "c"], 12, 3)).unwrap()
 }
 
-/// Formats each part of a plan as `primary+second replicas: shards`, such as `a+c: [0, 2]`.
+/// Formats each group of shards in a plan with the replicas that it is read from, the one that
+/// evaluates the query first: `a+c: [0, 2]`.
 fn shown(plan: &ReadPlan) -> Vec<String> {
     let part = |part: &ReadPart| {
         let nodes: Vec<&str> =

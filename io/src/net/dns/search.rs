@@ -45,7 +45,7 @@ impl Slots {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        // This fails only if the slots are gone.
+        // Return the permit to its semaphore. This fails only if the semaphore was dropped.
         let _ = self.0.try_send(());
     }
 }

@@ -66,7 +66,8 @@ struct Ledger {
 }
 
 impl Ledger {
-    /// Compares the raw samples that a read has `found` with the ledger. The read ended at `now_s`.
+    /// Compares the raw samples that a read has `found` with those whose writes were acknowledged.
+    /// The read ended at `now_s`.
     fn check_samples(&self, found: &Found, now_s: i64) -> Result<(), String> {
         let kept = self.acknowledged_s.range(now_s - self.retention_s + EXPIRES_EARLY_S..);
         let mut kept = kept.flat_map(|(time_s, _)| Key::all_at(*time_s));

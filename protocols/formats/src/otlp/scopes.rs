@@ -84,8 +84,9 @@ impl Scope {
         Ok(scope)
     }
 
-    /// Whether this scope may send an export that equals an earlier one but has new events, and so
-    /// is no retry. The argument is the start and the time of the export's first delta.
+    /// Whether this instrumentation scope may send an OTLP export that equals an earlier one but
+    /// has new events, and so is no retry. The argument is the start and the time of the export's
+    /// first delta point.
     ///
     /// The Collector's count connector takes those times from the first and last log record of a
     /// batch. If the records' clock is coarse, two batches of equal size give equal exports. The
@@ -125,7 +126,8 @@ impl SharedPoints {
         self.points.is_empty()
     }
 
-    /// Whether several scopes have the point of the metric `name` with these `labels`.
+    /// Whether several instrumentation scopes of the request have a data point of the metric `name`
+    /// with these `labels`.
     pub(super) fn has(&self, name: &str, labels: &CommonLabels) -> bool {
         !self.points.is_empty() && self.points.contains(&self.point(self.metric(name), labels))
     }

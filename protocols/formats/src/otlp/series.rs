@@ -57,8 +57,8 @@ impl Export<'_> {
     /// Fingerprints a point by its encoded attributes, if possible. Returns the parts of the point
     /// that still have to be decoded; they omit the attributes if no labels are needed.
     pub(super) fn name_point<'p>(&mut self, data: u64, point: &'p [u8]) -> [&'p [u8]; 2] {
-        // If several scopes share points, the attributes do not determine the labels: those also
-        // depend on the other points of the request.
+        // If several scopes have points with the same metric and attributes, those points get their
+        // scope's labels too. So the attributes alone do not determine a point's labels then.
         let may_name = self.shared.is_empty() && point.len() <= POINT_BYTES_MAX;
         let Some((span, has_exemplars)) = survey(data, point).filter(|_| may_name) else {
             self.attributes = Attributes::Unnamed;
@@ -95,8 +95,9 @@ impl Export<'_> {
 
         let always: &[_] = if self.options.promotes_scopes { self.scope.promoted() } else { &[] };
         self.target.labels_of(attributes, always, &mut self.labels)?;
-        // Shared points get their scope's labels, except for deltas. Those of several scopes add up
-        // in one series, regardless of how they were batched into requests.
+        // If another scope has a point with the same metric and attributes, add the scope's labels
+        // to tell the two apart. Not for deltas: those of several scopes add up in one series,
+        // regardless of how they were batched into requests.
         if !self.has_delta_label && self.shared.has(metric.sent, &self.labels) {
             self.target.labels_of(attributes, self.scope.labels(), &mut self.labels)?;
         }

@@ -66,8 +66,9 @@ pub struct Writers {
 }
 
 impl Writers {
-    /// Remembers a point, and compares it with the previous point of its series. `labels` is a hash
-    /// of the labels that the request adds to its series.
+    /// Remembers an OTLP data point, and compares it with the previous point of its series, to
+    /// detect that several processes write one counter, or that a summary is not cumulative.
+    /// `labels` is a hash of the labels that the request adds to its series.
     pub fn compare(&mut self, point: &CounterPoint, labels: u32) -> Option<Finding> {
         let CounterPoint { key: [metric, attributes, resource], start_ms, time_ms, value, .. } =
             *point;
@@ -127,9 +128,9 @@ impl Writers {
 }
 
 impl Export<'_> {
-    /// Keeps `point` for the comparison of writers if its key is among the lowest of its resource.
-    /// `name` is a hash of the metric and the scope, and `data` is the protobuf field of the
-    /// metric's data.
+    /// Keeps `point` for the later check whether several processes write its counter. Only the few
+    /// counters of each resource with the lowest hashes are kept. `name` is a hash of the metric
+    /// and the scope, and `data` is the protobuf field of the metric's data.
     pub(super) fn sample_counter(
         &mut self,
         metric: &Metric<'_>,
@@ -164,7 +165,8 @@ impl Export<'_> {
         }
     }
 
-    /// At the end of a resource, adds its sampled counters to those of the request.
+    /// At the end of an OTLP resource, adds the counters that [`Self::sample_counter`] has picked
+    /// from it to the request's list. They are later checked for having several writers.
     pub(super) fn keep_counters(&mut self) {
         let kept = &mut self.read.points.counters;
         let room = SAMPLED_MAX.saturating_sub(kept.len());

@@ -81,8 +81,8 @@ pub fn append_with_start(
     put_bytes(message, SERIES, &series);
 }
 
-/// Appends a series with one sample that is a sum of deltas, together with the `points` that were
-/// added up.
+/// Appends a series with one sample, the sum of the OTLP deltas of one millisecond, to a remote
+/// write message. The individual delta `points` are nested in that sample.
 pub fn append_deltas(
     message: &mut Vec<u8>,
     labels: &[u8],
@@ -123,7 +123,8 @@ fn encode_one(
     (SAMPLE, sample)
 }
 
-/// The encoded points of a sample or histogram. There are none unless it is a sum of deltas.
+/// The individual OTLP delta points that [`append_deltas`] has nested in an encoded sample or
+/// histogram. Any other sample has none.
 pub(super) fn points_of(sample: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut reader = Reader::new(sample);
     let all = std::iter::from_fn(move || reader.next().ok()?);

@@ -84,7 +84,8 @@ struct Pass<'a> {
 }
 
 impl Pass<'_> {
-    /// Reads the series that are complete in the window.
+    /// Adds to `batch` the series that are complete in `window`, the part of the body that is
+    /// decompressed at the moment.
     fn series(&mut self, window: &[u8], batch: &mut WriteBatch) -> Option<()> {
         while let Some((begin, len)) = header(&window[self.read..])? {
             let begin = self.read + begin;

@@ -93,8 +93,8 @@ impl Walk<'_> {
         self.contents
     }
 
-    /// The `len` label bytes at `offset`. Offsets beyond the body's end refer to the gathered
-    /// bytes.
+    /// The `len` label bytes at `offset`. Offsets beyond the body's end refer to `gathered`, which
+    /// has copies of the labels that are not contiguous in the body.
     fn span(&self, offset: usize, len: usize) -> &[u8] {
         span_in(self.body, self.gathered, offset, len)
     }
@@ -207,8 +207,9 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Adds a delta that another site has forwarded. Its timestamp gets the nanoseconds of its
-    /// export, and so equals the timestamp at that site.
+    /// Adds an OTLP delta point that another m3ring installation has forwarded. Remote write has
+    /// only milliseconds, so the nanoseconds come in a field of their own. Adding them makes the
+    /// timestamp equal to the one that the sender has stored.
     #[cold]
     fn point(&mut self, point: &[u8], offset: usize, labels: usize) -> Result<(), FormatError> {
         let before = self.samples.len();
@@ -278,9 +279,9 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// The offset and length of the label fields of `frame`. They are in the body if they are
-    /// contiguous there, and otherwise copied to the gathered bytes, whose offsets follow the
-    /// body's.
+    /// The offset and length of the label fields of the series `frame`. They are in the body if
+    /// they are contiguous there. Otherwise they are copied to the buffer `gathered`, whose offsets
+    /// continue after the body's end.
     fn labels(&mut self, start: usize, frame: &[u8]) -> Result<(usize, usize), FormatError> {
         let mut first = 0;
         let mut end = 0;

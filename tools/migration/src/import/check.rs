@@ -45,8 +45,9 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// Reads the parts for which `is_needed` returns true. Its second argument says whether a
-    /// sample that is too old has been found so far.
+    /// Reads, without sending them, those parts of the source (such as blocks or files) for which
+    /// `is_needed` returns true. Its second argument says whether a sample that is too old for the
+    /// node has been found so far.
     pub(super) fn read(
         &mut self,
         source: &mut dyn Source,
@@ -66,9 +67,9 @@ impl<'a> Scan<'a> {
     }
 
     /// Fails if a selected sample is too old for the node, or if the samples do not fit into its
-    /// `retentionSize`. Reads only parts that can be read twice, and stops after the first part
-    /// with a sample that is too old. If the node has no size limit, skips the parts that begin too
-    /// late to have such a sample.
+    /// `retentionSize`. Reads only those parts of the source, such as blocks or files, that can be
+    /// read twice, and stops after the first part with a sample that is too old. If the node has no
+    /// size limit, skips the parts that begin too late to have such a sample.
     pub(super) fn check(
         &mut self,
         source: &mut dyn Source,

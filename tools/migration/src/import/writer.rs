@@ -101,7 +101,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Sends the samples of `parts` after `start`.
+    /// Sends the samples of the source's `parts`, such as blocks or files, to the node. Resumes at
+    /// `start`, the position that an earlier run has reached.
     pub(super) fn send(
         &mut self,
         source: &mut dyn Source,
@@ -142,7 +143,8 @@ impl<'a> Writer<'a> {
         self.done.counts
     }
 
-    /// Sends the open batch, once the node has responded to the one before it.
+    /// Sends the samples collected so far as one request, once the node has responded to the
+    /// previous request.
     fn flush(&mut self) -> Result<(), MigrationError> {
         if let Err(error) = self.check_size() {
             self.has_failed = true;
