@@ -34,7 +34,7 @@ fn query_range(client: &mut Client, query: &str, end_ms: i64, more: &str) -> Val
     client.get(&path).expect(200).json()
 }
 
-/// The number of queries that have found cached steps.
+/// The number of range queries that have found results for some of their steps in the query cache.
 fn found(node: &Node) -> f64 {
     node.metric("m3ring_query_cache_total{result=\"found\"}")
 }
@@ -149,8 +149,9 @@ pub fn check_invalidation_by_time(node: &Node) {
         let cached = client.get(&path).json();
         assert_eq!(cached, client.get(&format!("{path}&nocache=1")).json(), "{minutes} minutes");
     }
-    // Two of the nine samples are so old that no cached step remains. In a cluster there may be
-    // fewer hits, since other replicas sometimes respond.
+    // Two of the nine samples are so old that they invalidate all cached steps, so at most seven
+    // queries hit the cache. In a cluster there may be fewer hits, since other replicas sometimes
+    // respond.
     assert!((4.0..=7.0).contains(&(found(node) - before)), "{}", found(node) - before);
 }
 
@@ -171,8 +172,8 @@ fn a_refresh_has_the_infos_of_its_own_range() {
     }
     client.remote_write(&writer.body()).expect(200);
 
-    // The info of the first query has a text that depends on the time range, so that query gets no
-    // cache hits.
+    // The first query returns an info annotation whose text depends on the time range, so that
+    // query gets no cache hits.
     for (query, hits) in [("histogram_quantile(0.5, panel)", 0.0), ("rate(panel[5m])", 2.0)] {
         for end in [now - 8 * STEP_MS, now, now] {
             let cached = query_range(&mut client, query, end, "");

@@ -110,7 +110,8 @@ fn the_unit_fails_for_the_limits_of_tenants_only_if_the_start_does() {
     let limits = dir.path().join("limits.yml");
     std::fs::write(dir.path().join("n.yml"), "tenants: {label: team, file: limits.yml}").unwrap();
 
-    // Once the file has been valid, the node has limits to fall back on.
+    // Once `limits.yml` has been valid, the node falls back on its last valid limits, and so starts
+    // even if the file is invalid or missing.
     for (text, starts) in
         [(None, false), (Some("["), false), (Some("{}"), true), (Some("["), true), (None, true)]
     {

@@ -527,7 +527,7 @@ fn a_separate_coordinators_file_needs_no_section() {
     assert!(!config.query.require_exhaustive);
     assert_eq!(config.query.restrict.as_ref().unwrap().matchers[0].name, "tenant");
 
-    // Our own keys are valid in it, even where M3 has a section of the same name.
+    // Keys that only m3ring has are valid in such a file, even within a section that M3 has too.
     assert_eq!((config.labels.count, config.http.body_timeout), (50, Duration::from_secs(120)));
 
     let within: String = COORDINATOR.lines().map(|line| format!("  {line}\n")).collect();
@@ -671,7 +671,7 @@ fn every_setting_is_documented_and_reads_what_it_prints() {
             let mut config = file(&yaml).unwrap();
             config.files.clear();
             if yaml.contains("ingester") {
-                // The section alone enables the listener, as in M3.
+                // Any `ingester` section enables the Carbon listener, as in M3.
                 config.carbon.listen = None;
             }
             assert_eq!(config, defaults, "{yaml}");
@@ -714,7 +714,8 @@ fn graphite_settings_take_effect_and_unusable_ones_only_warn() {
 fn line_protocols_are_off_until_they_are_configured() {
     let config = run(&[], &[]);
     assert!(!config.carbon.is_used() && config.statsd.listen.is_none());
-    // As in M3 the section is enough, also in the file of a separate coordinator.
+    // As in M3, an empty `ingester` section enables the Carbon listener, also in the file of a
+    // separate coordinator.
     for yaml in ["coordinator: {carbon: {ingester: {}}}", "carbon:\n  ingester:\n"] {
         let config = file(yaml).unwrap();
         assert_eq!(config.carbon.listen, Some("0.0.0.0:7204".parse().unwrap()), "{yaml}");

@@ -102,8 +102,8 @@ pub struct Node {
 
 impl Node {
     /// Starts a node on a new directory. `args` follow the harness' own arguments and override
-    /// them. `--cores` takes ordinals of the cpus that this process may use, wrapping around at
-    /// their end, so `0,1` means two cores on any machine.
+    /// them. `--cores` takes indexes into the list of CPUs that this process may use, wrapping
+    /// around at its end, so `0,1` means two cores on any machine.
     pub fn start(args: &[&str]) -> Self {
         Self::start_in(&Arc::new(TempDir::new("node")), args)
     }
@@ -119,7 +119,8 @@ impl Node {
         Self::try_start_through(&[], dir, args)
     }
 
-    /// Starts a node through another program, which gets the node's program and its arguments.
+    /// Starts a node through the wrapper command `through`, to which the node's command line is
+    /// appended. Waits until the node serves, and fails if the process exits first.
     pub fn try_start_through(
         through: &[&str],
         dir: &Arc<TempDir>,
@@ -246,7 +247,8 @@ impl Node {
         self.status_mib("VmRSS:")
     }
 
-    /// Resets [`Node::peak_mib`], if the kernel allows it.
+    /// Resets the recorded peak of the node's resident memory ([`Node::peak_mib`]), if the kernel
+    /// allows it.
     pub fn forget_peak(&self) {
         let _ = std::fs::write(format!("/proc/{}/clear_refs", self.pid()), "5");
     }
@@ -312,8 +314,9 @@ pub fn program() -> String {
     std::env::var("M3RING_BIN").unwrap_or_else(|_| env!("CARGO_BIN_EXE_m3ring").to_owned())
 }
 
-/// Replaces the ordinals after `--cores` by CPUs that this process may use. Each start counts from
-/// a different CPU, since otherwise the nodes of all tests would be pinned to the first CPU.
+/// Replaces each number after `--cores`, an index into the CPUs that this process may use, by that
+/// CPU's id. Each call counts from a different CPU, since otherwise the nodes of all tests would be
+/// pinned to the first CPU.
 fn on_this_machine(args: &[&str]) -> Vec<String> {
     static STARTS: AtomicUsize = AtomicUsize::new(0);
     let mut cpus = m3_io::runtime::affinity();
@@ -341,7 +344,8 @@ fn on_this_machine(args: &[&str]) -> Vec<String> {
     args.iter().map(place).collect()
 }
 
-/// The addresses in the banner, once the node logs that it serves.
+/// The API address and the metrics address from the node's startup message in `stderr`. Returns
+/// `None` until the node has logged that it serves.
 fn serving(stderr: &str) -> Option<(SocketAddr, SocketAddr)> {
     let lines: Vec<&str> = stderr.lines().collect();
     let address = |name: &str| {

@@ -57,7 +57,7 @@ fn words_behind(text: &str, before: &str) -> BTreeSet<String> {
     words
 }
 
-/// The imports of every crate's modules, without their tests.
+/// For each crate, the modules that each of its top-level modules imports. Test code is left out.
 fn imports() -> BTreeMap<String, Imports> {
     let mut crates: BTreeMap<String, Imports> = BTreeMap::new();
     for (path, text) in files("rs") {

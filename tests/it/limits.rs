@@ -83,7 +83,8 @@ fn only_memory_and_time_bound_an_aggregation_unless_a_limit_is_set() {
     assert_eq!(node.client().value("count(many)", now), "100005");
 }
 
-/// vmagent drops a block at 400 and 409, and retries every other status for ever.
+/// vmagent drops a batch of samples if the response has status 400 or 409. After any other error it
+/// retries the batch forever.
 #[test]
 fn a_full_namespace_does_not_block_vmagent() {
     let node = start_with("limits: { seriesPerNamespaceMax: 3 }\n", &["--cores", "0"]);
@@ -112,7 +113,7 @@ fn a_full_namespace_does_not_block_vmagent() {
     );
     let args: Vec<_> = args.split(' ').map(str::to_owned).collect();
     let _agent = Program::run(&vmagent, &args, node.dir().path());
-    // vmagent sends each round as a separate block, with the three known series and one too many.
+    // vmagent sends each round as a separate batch, with the three known series and one too many.
     for value in ["2", "3", "4"] {
         let page: String = (1..=4).map(|n| format!("many{{n=\"{n}\"}} {value}\n")).collect();
         until("vmagent takes the samples", PATIENCE, || {
@@ -268,7 +269,8 @@ fn a_query_that_needs_more_memory_than_there_is_fails_and_gives_it_back() {
     println!("{peak} MiB were resident at most");
 }
 
-/// Sets `m3db.query.limits` as M3's users do.
+/// Changes the query limits of a running node, by setting the key `m3db.query.limits` through M3's
+/// key-value API.
 fn set_query_limits(node: &Node, value: &Value) {
     let body = json!({ "key": "m3db.query.limits", "value": value, "commit": true });
     node.client().post_json("/api/v1/kvstore", &body.to_string()).expect(200);
@@ -287,7 +289,8 @@ fn limits_of_all_queries_change_while_the_node_runs() {
     let blocks = |limit: Value| json!({ "maxRecentlyQueriedSeriesBlocks": limit });
     assert_eq!(query(&[]).expect(200).header("m3-waited"), None);
 
-    // Changing the lookback resets the limit's count, so the next query is the first that counts.
+    // The limit counts what queries have read within `lookbackSeconds`. Changing that time resets
+    // the count, so the next query is the first that counts.
     set_query_limits(&node, &blocks(json!({ "limit": 30, "lookbackSeconds": 86400 })));
     query(&[]).expect(200);
     let rejected = query(&[]).expect(400).text();

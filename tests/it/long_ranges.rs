@@ -6,7 +6,8 @@ const DAYS: i64 = 60;
 
 #[test]
 fn one_series_is_read_without_the_labels_of_other_metrics() {
-    // Turns off merging into periods, which would read all labels at an unpredictable time.
+    // Turns off the compaction of consecutive old blocks into one file, which would read all labels
+    // at an unpredictable time.
     let args = ["--io.workers", "1", "--blocks.periodMax", "0s"];
     let mut node = Node::start(&args);
     let now = now_ms();

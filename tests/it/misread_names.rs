@@ -16,7 +16,8 @@ fn start(dir: &Arc<TempDir>, file: &str) -> Node {
     Node::try_start_through(&without_data_dir, dir, &["-f", "n.yml", "--cores", "0"]).unwrap()
 }
 
-/// Runs a subcommand with the configuration file of the last start, and returns its output.
+/// Runs `m3ring` with `args` and the configuration file `n.yml` in `dir`, with which the test last
+/// started a node. Returns the standard output.
 fn run(dir: &TempDir, args: &[&str]) -> String {
     let mut command = Command::new(program());
     let output = command.args(args).args(["-f", "n.yml"]).current_dir(dir.path()).output().unwrap();
@@ -56,8 +57,8 @@ fn a_node_keeps_the_misread_names_that_have_data() {
     assert!(!node.stderr().contains("progress is dropped") && !dir.path().join("010").exists());
     node.kill();
 
-    // A quoted name is used as written. Once that name has data, it is also used without the
-    // quotes.
+    // A quoted name is used as written. Once data is stored under that name, the node also uses the
+    // name as written if the quotes are removed.
     let mut node = start(&dir, &standalone(["'010'", "y", "'1.10'", "no"]));
     assert!(!node.stderr().contains("earlier versions") && dir.path().join("010").exists());
     assert_contains(&run(&dir, &["config"]), &["value: \"y\"", "\"name\":\"no\""]);

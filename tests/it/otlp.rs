@@ -13,7 +13,7 @@ fn attributes(pairs: &[(&str, &str)]) -> Value {
     pairs.iter().map(|(key, value)| json!({"key": key, "value": {"stringValue": value}})).collect()
 }
 
-/// A metric with one point, which covers the minute before `ms`.
+/// An OTLP metric with one data point, which covers the minute before `ms`.
 fn metric(name: &str, kind: &str, is_delta: bool, ms: i64, mut point: Value) -> Value {
     point["startTimeUnixNano"] = json!(format!("{}000000", ms - MINUTE_MS));
     point["timeUnixNano"] = json!(format!("{ms}000000"));
@@ -136,7 +136,8 @@ fn invalid_input_is_handled_as_in_prometheus_only_with_one_of_its_strategies() {
         |key| request("a", "m", json!({"asInt": 1, "attributes": attributes(&[(key, "p")])}));
     let in_resource = |key| request(key, "m", json!({"asInt": 1}));
     let named = |name| request("a", name, json!({"asInt": 1}));
-    // With a target_info to store, the response would be a partial success.
+    // This resource has no attribute that would produce a `target_info` series. If one were stored,
+    // the response would be a partial success instead of an error.
     let without_value = request("service.namespace", "m", json!({}));
     let empty_exemplar = request("a", "m", json!({"asInt": 1, "exemplars": [{}]}));
 
@@ -179,8 +180,8 @@ fn many_short_lived_processes_with_cumulative_counters_are_reported() {
     let node = Node::start(&["--cores", "0"]);
     let first_ms = now_ms() - MINUTE_MS;
 
-    // The node checks resources in this order, so the report for `shop` comes after the other jobs
-    // were checked.
+    // The node checks the jobs in the order of their exports. So once it has logged its warning
+    // about `shop`, it has also checked the other jobs, which must cause no warning.
     for (job, processes) in [("deltas", 100), ("restarted", 10), ("shop", 100)] {
         for pid in 0..processes {
             let resource = [("service.name", job), ("process.pid", &pid.to_string())];
@@ -249,8 +250,8 @@ fn only_replicas_that_mix_their_counters_are_reported() {
         export(&node, &[("service.name", "half-promoted"), (attribute, "a")], &[orders]);
     }
 
-    // The node checks resources in this order, so the report for `shop` comes after the other jobs
-    // were checked.
+    // The node checks the jobs in the order of their exports. So once it has logged its warning
+    // about `shop`, it has also checked the other jobs, which must cause no warning.
     for (job, attribute) in [
         ("deltas", "host.name"),
         ("promoted", "zone"),

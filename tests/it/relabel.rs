@@ -115,13 +115,13 @@ fn send_as(client: &mut Client, name: &str, keeps: &[&str], ms: i64) {
 fn every_protocol_of_http_is_relabeled_once_for_each_series() {
     for cores in ["0", "0,1"] {
         let node = start(RULES, "{}", cores);
-        // One connection, so that one core has all requests.
+        // One connection, so that one worker thread of the node handles all requests.
         let mut client = node.client();
         let ms = now_ms() - 60_000;
         let names = ["v1", "v2", "text", "influx_f", "otlp", "json"];
         for name in names {
-            // After the first round the series are known, so the node skips their labels when it
-            // decodes.
+            // After the first round the node recognizes the series, and so does not decode their
+            // labels again.
             (0..5).for_each(|round| send_as(&mut client, name, &["no", "yes"], ms + round * 1000));
             send_as(&mut client, name, &["no"], ms + 5000);
             assert_eq!(stored(&mut client, name), [format!("__name__={name} new=x 5")]);

@@ -23,7 +23,8 @@ fn restart(node: &mut Node, cores: &str, config: &str) {
     node.restart(&[&flushing(cores)[..], &["-f", file.to_str().unwrap()]].concat());
 }
 
-/// Restarts the node with rules and `more` settings, and waits until they are in force.
+/// Restarts the node with the retention `rules` and `more` settings, and waits until the rules are
+/// in force.
 fn apply(node: &mut Node, rules: &str, more: &str) {
     restart(node, "0,1", &format!("retentionRules: [{rules}]\n{more}\n"));
     wait_until("the rules are in force", || node.metric(PENDING) == 0.0);
@@ -192,8 +193,9 @@ fn raw_samples_stay_until_a_backfill_has_computed_their_windows() {
     assert_eq!(count(&node, "load"), 4 * 4);
     assert_eq!(node.client().value("sum_over_time(load{n='0'}[9d])", now_ms()), "596");
 
-    // Deletions at two times also make the node recompute the windows between them. The raw samples
-    // of those windows are freed, so the windows must keep their values.
+    // Deletions at two timestamps also make the node recompute the hourly downsampled values
+    // between them. The raw samples of those hours have expired and are gone from disk, so the
+    // downsampled values must stay as they are.
     let sum_after_deletions = |node: &Node, offset_ms: i64| {
         for ms in [start_ms + offset_ms, start_ms + offset_ms + 5 * HOUR_MS] {
             node.client().remote_write(&numbered_body("load", 1, &[(ms, 59.0)])).expect(200);
@@ -207,8 +209,8 @@ fn raw_samples_stay_until_a_backfill_has_computed_their_windows() {
     };
     assert_eq!(sum_after_deletions(&node, 5), "596");
 
-    // A longer retention does not bring the freed samples back, so their windows must still keep
-    // their values.
+    // Lengthening the retention does not bring the raw samples back, so the downsampled values must
+    // still stay as they are.
     apply(&mut node, &rule.replace("1d", "9d"), &format!("{AT_ONCE}\nretention: 2d"));
     assert_eq!(sum_after_deletions(&node, 5005), "596");
 }

@@ -41,7 +41,7 @@ fn stored_samples(node: &Node) -> f64 {
 /// How many days up to `last` are stored. They must all be complete.
 #[track_caller]
 fn kept_days(node: &Node, last: i64) -> i64 {
-    // One query, since the cutoff may move between two.
+    // Uses a single query, since the size limit may delete the oldest day between two queries.
     let path = format!(
         "/api/v1/query_range?query=sum(count_over_time(m[1d]))&step=1d&start={}&end={}",
         (last - 200) * 86_400,
@@ -78,8 +78,8 @@ fn ten_times_the_limit_with_kills_fails_no_write_and_leaves_no_hole() {
     }
     wait_until_it_fits(&node);
 
-    // Restarts first, since the estimate of the effective retention needs two blocks in files, and
-    // the newest days may all be in the commit log.
+    // Restarts first, since the estimate of the effective retention needs two days in block files,
+    // and the newest days may all be in the commit log.
     node.kill();
     node.restart(&LIMITED);
     wait_until("the history is estimated", || {

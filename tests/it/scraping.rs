@@ -48,7 +48,7 @@ impl Request {
             "HTTP/1.1 {status_and_headers}\r\nConnection: close\r\nContent-Length: {}",
             body.len()
         );
-        // The node may have given up.
+        // Ignores a write error, since the scraping node may have closed the connection.
         let _ = self.stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes());
     }
 
@@ -109,7 +109,7 @@ fn config(jobs: &[Json]) -> Json {
     json!({ "global": { "scrape_interval": "1s" }, "scrape_configs": jobs })
 }
 
-/// Replaces a file in one step.
+/// Replaces the file `name` in `dir` atomically.
 fn write(dir: &TempDir, name: &str, text: &str) {
     let unfinished = dir.path().join("unfinished");
     fs::write(&unfinished, text).unwrap();
@@ -142,7 +142,7 @@ fn targets(client: &mut Client, params: &str) -> Vec<Json> {
     data(client, &format!("/api/v1/targets?{params}"))["activeTargets"].as_array().unwrap().clone()
 }
 
-/// The texts of the node's problems.
+/// The problems that the node reports in its status, each as JSON text.
 fn problems(client: &mut Client) -> Vec<String> {
     let all = data(client, "/api/v1/status/node")["problems"].take();
     all.as_array().unwrap().iter().map(Json::to_string).collect()

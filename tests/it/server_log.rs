@@ -32,7 +32,8 @@ struct UnreadNode {
 }
 
 impl UnreadNode {
-    /// Runs the shell commands `before`, and then a node with `output` as both its outputs.
+    /// Runs the shell commands `before`, and then a node with `output` as its standard output and
+    /// standard error.
     fn spawn(before: &str, output: impl Into<OwnedFd>, args: &[&str]) -> Self {
         let dir = dir_with_config();
         let api = SocketAddr::from(([127, 0, 0, 1], m3_testing::own_port()));

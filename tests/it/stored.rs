@@ -28,7 +28,8 @@ const SHOWN_MAX: usize = 5;
 /// so this one may appear in results for times shortly before it was written.
 const NOISE: &str = "noise_of_this_test";
 
-/// The directories of all commits, by name.
+/// The directories with the data and the recorded responses of earlier versions, one for each Git
+/// commit, sorted by name.
 pub fn commits() -> Vec<PathBuf> {
     let own = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored");
     let shared = fs::read_dir(shared_root().join("stored")).into_iter().flatten();
@@ -46,7 +47,7 @@ pub fn json(path: &Path) -> Json {
     serde_json::from_slice(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// The directories of the commits that contain the file `name`.
+/// The test data directories of those earlier versions (Git commits) that have the file `name`.
 fn commits_with(name: &str) -> Vec<PathBuf> {
     let mut paths = commits();
     paths.retain(|path| path.join(name).is_file());
@@ -54,8 +55,8 @@ fn commits_with(name: &str) -> Vec<PathBuf> {
     paths
 }
 
-/// Unpacks an archive without the first `strip` names of its paths. `None` if a program for that is
-/// missing.
+/// Unpacks an archive without the first `strip` names of its paths. Returns `None` if `tar` or
+/// `zstd` is not installed.
 fn unpack(archive: &Path, strip: usize, into: &Path) -> Option<()> {
     let tar = peer("tar")?;
     let zstd = peer("zstd")?;
@@ -72,7 +73,8 @@ fn unpack(archive: &Path, strip: usize, into: &Path) -> Option<()> {
     Some(())
 }
 
-/// A copy of the data directory of a commit, where [`Node`] looks for it.
+/// Unpacks the data directory that an earlier version wrote, from the test data in `commit`, into a
+/// temporary directory on which a [`Node`] can start.
 pub fn copy(commit: &Path) -> Option<Arc<TempDir>> {
     let dir = TempDir::new("stored");
     // The archive has one directory, whose name does not matter.
@@ -86,8 +88,9 @@ fn part(body: &Json) -> Json {
     sorted(data.get("result").unwrap_or(data))
 }
 
-/// Sorts the lists of series, labels and names in `json`, and removes [`NOISE`]. Lists of lists,
-/// such as samples and buckets, keep their order.
+/// Sorts the lists of series, labels and names in `json`, and removes the series [`NOISE`], which
+/// the test writes only to cause flushes. Lists of lists, such as samples and buckets, keep their
+/// order.
 fn sorted(json: &Json) -> Json {
     let is_noise = |one: &Json| *one == NOISE || one["__name__"] == NOISE;
     match json {
@@ -106,7 +109,8 @@ fn sorted(json: &Json) -> Json {
     }
 }
 
-/// Where two responses differ, as `place: then -> now`.
+/// Adds to `found` each difference between the recorded JSON `then` and the current JSON `now`, as
+/// `place: then -> now`. `place` is the path of the compared values.
 fn differences(place: &str, then: &Json, now: &Json, found: &mut Vec<String>) {
     match (then, now) {
         (Json::Object(then), Json::Object(now)) => {
@@ -133,12 +137,14 @@ fn differences(place: &str, then: &Json, now: &Json, found: &mut Vec<String>) {
     }
 }
 
-/// Repeats the recorded requests and compares the responses.
+/// Sends `node` the requests that were recorded with an earlier version, in the directory `commit`,
+/// and asserts that the responses are the same. `when` goes into the failure message.
 fn same_results(node: &Node, commit: &Path, when: &str) {
     same_results_as(node, &commit.join("answers.json"), when);
 }
 
-/// Like [`same_results`], for the requests in the file `recorded`.
+/// Sends `node` the requests in the file `recorded`, and asserts that the responses equal those in
+/// the file. `when` goes into the failure message.
 fn same_results_as(node: &Node, recorded: &Path, when: &str) {
     let mut found = differences_from(node, &json(recorded));
     let count = found.len();
@@ -241,8 +247,8 @@ fn backups_of_earlier_versions_are_restored_and_continued() {
             let dir = Arc::new(TempDir::new("stored"));
             let data = dir.path().join("data");
 
-            // The new backup is from another host than the stored backup, so the restore has to
-            // name it.
+            // The backup that this test adds is from another host than the earlier version's
+            // backup, so the `restore` command has to name the backup to restore.
             let mut new = backup_names(place.path());
             new.retain(|name| !stored.contains(name));
             let new: Vec<_> = new.iter().map(String::as_str).collect();
@@ -269,7 +275,7 @@ fn run(args: &[&str]) -> Output {
     Command::new(program()).args(args).current_dir(dir.path()).output().unwrap()
 }
 
-/// The entries of a list that are not among `now`.
+/// The strings in the JSON list `then` that are not in `now`.
 fn missing<'a>(then: &'a Json, now: &BTreeSet<String>) -> Vec<&'a str> {
     let then = then.as_array().expect("a list").iter().map(|one| one.as_str().unwrap());
     then.filter(|one| !now.contains(one.trim_matches('"'))).collect()

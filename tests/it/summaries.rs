@@ -32,8 +32,8 @@ const FUNCTIONS: [&str; 8] = [
     "last_over_time",
 ];
 
-/// Writes the series `n` every hour of a range. Series 2 has start timestamps for a while, and
-/// series 3 may have a native histogram.
+/// Writes a sample of the counter `x_total` with the label `n` for every hour of a time range.
+/// Series 2 has start timestamps for a while, and series 3 may have a native histogram.
 fn write(client: &mut Client, random: &mut Random, n: usize, (first_ms, last_ms): (i64, i64)) {
     let mut total = f64::from(random.below(1000_u32));
     let mut sample = |ms: i64| {
@@ -162,7 +162,7 @@ fn results_are_those_of_all_samples_on_replicas_that_differ() {
         three.kill(behind);
         (0..4).for_each(|_| change(three.node(other), &mut random, today_ms));
 
-        // The node catches up during the first queries.
+        // The restarted node fetches the changes that it missed while the first queries run.
         three.revive(behind);
         (0..8).for_each(|_| compare(&mut three.client(other), &mut random, today_ms));
         three.wait_until_ready(behind);
@@ -191,7 +191,8 @@ fn a_long_window_reads_only_its_edges_again() {
     node.client().remote_write(&numbered_body("slo_total", 5, &samples)).expect(200);
     write_until_flushed(&node, &[0], 3.0);
 
-    // Retries, because after a compaction the next query has to compute the summaries again.
+    // Retries, because after a compaction the next query has to compute again the per-day
+    // aggregates that let later queries skip the samples of whole days.
     let (first, all_bytes) = traced_increase(&node, at_ms);
     wait_until("the query reads little", || {
         let (again, bytes) = traced_increase(&node, at_ms);

@@ -34,7 +34,8 @@ fn objects_stay_among_late_requests_crashes_clones_restores_and_moves() {
 #[test]
 #[ignore = "system"]
 fn objects_are_safe_in_races_with_collection_deletions_moves_and_damage() {
-    // One seed in 45 is a scripted race, and these seeds cycle through the eleven races.
+    // Every 45th seed, from seed 2 on, plays a scripted race condition instead of random steps.
+    // These seeds cycle through the eleven scripts.
     let Summary { report, failure, .. } = run_seeds(0..11, 2, |turn| run_bucket(2 + 45 * turn));
     if let Some(failure) = failure {
         panic!("{failure}");

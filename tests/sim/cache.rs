@@ -152,7 +152,8 @@ async fn create_namespaces(client: &mut Client, holds_all: bool) {
     }
 }
 
-/// Writes all metrics of a pod. Its buckets are not monotonic if it `is_faulty`.
+/// Writes all metrics of a pod. If `is_faulty` is set, the bucket counts of its histogram are not
+/// monotonic.
 async fn write(client: &mut Client, pod: u64, at_s: i64, is_faulty: bool) {
     let name = pod.to_string();
     let value = (at_s - BEGIN_S) as f64 + pod as f64;
@@ -175,8 +176,8 @@ async fn write(client: &mut Client, pod: u64, at_s: i64, is_faulty: bool) {
     client.write(&tenant, &body.body()).await.expect("a response").assert_status(200);
 }
 
-/// Writes a round of samples. Pods come and go, and sometimes old samples change, whose results may
-/// be cached.
+/// Writes current samples for each of `pods`, sometimes after adding or removing a pod. Sometimes
+/// also writes or deletes old samples, for which query results may already be cached.
 async fn change_data(client: &mut Client, rng: &mut Rng, pods: &mut Vec<u64>, now_s: i64) {
     if rng.chance(60) {
         let pod = rng.below(2 * PODS);

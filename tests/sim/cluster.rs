@@ -11,13 +11,13 @@ fn a_seed_of_a_cluster_is_the_same_run_each_time() {
     // would trivially lose nothing.
     let usual = [(Event::SampleAcked, 20), (Event::SampleCompared, 200)];
 
-    // The four seeds are runs without moves, with random moves, with scripted faults around one
-    // move, and with downsampling.
+    // The four seeds are runs without shard moves, with random moves, with scripted faults around
+    // one move, and with downsampling.
     let moves = Some((Event::Finish, 0));
     let windows = Some((Event::WindowCompared, 100));
     for (first, own) in [(4, None), (1, None), (3, moves), (22, windows)] {
-        // Any new task in the node changes the schedule of a seed, and so how much it exercises. So
-        // this tries up to five seeds of the same kind, which are eight apart.
+        // Any new task in the node changes the order of events in a seed's run, and so how much the
+        // run exercises. So this tries up to five seeds of the same kind, which are eight apart.
         let mut runs = (first..).step_by(8).take(5).map(|seed| (seed, held(seed)));
         let busy = runs.find(|(seed, report)| {
             println!("seed {seed}: {report:?}");
@@ -32,8 +32,8 @@ fn a_seed_of_a_cluster_is_the_same_run_each_time() {
 #[ignore = "system"]
 fn a_seed_with_a_second_site_is_the_same_run_each_time() {
     let held = |seed| run_with_site(seed).unwrap_or_else(|failure| panic!("{failure}"));
-    // Any new task in the node changes the schedule of a seed, and so how much it exercises. So
-    // this tries up to five seeds.
+    // Any new task in the node changes the order of events in a seed's run, and so how much the run
+    // exercises. So this tries up to five seeds.
     let busy = (0..5).map(|seed| (seed, held(seed))).find(|(seed, report)| {
         println!("seed {seed}: {report:?}");
         report.count(Event::SampleForwarded) > 20 && report.count(Event::CompleteResult) > 0
@@ -63,8 +63,8 @@ fn requests_between_nodes_do_not_grow_with_the_cores() {
     let of_one_core = count_requests(3, 1);
     println!("{of_one_core:?}");
     assert_eq!(of_one_core.for_write, 2);
-    // Per second and peer: two polls of its journals, one poll of its deletions, and half a
-    // heartbeat.
+    // Per second and peer: two polls for writes that this node has missed, one poll for missed
+    // deletions, and half a heartbeat.
     assert!(of_one_core.per_idle_second <= 7);
     assert_eq!(count_requests(3, 64), of_one_core);
 }

@@ -20,7 +20,8 @@ const LONE_ROUNDS: u32 = 8;
 /// The time between two requests, counting those of all senders.
 const REQUEST_EVERY: Duration = Duration::from_micros(200);
 
-/// Sends some rounds, each at its time or as soon as the one before is acknowledged.
+/// Sends one write request with all series of `sender` for each of `rounds`. A request is sent at
+/// its scheduled time, or later if the previous request has not been acknowledged by then.
 async fn send(sender: u32, mut client: Client, rounds: std::ops::Range<u32>) -> Client {
     let begun = time::now();
     let name = sender.to_string();
@@ -122,7 +123,8 @@ fn a_request_takes_a_few_steps_for_each_core_however_many_there_are() {
     }
 }
 
-/// Writes to all cores `count` times, with a pause before each. Returns the longest latency.
+/// Sends `count` write requests, with a pause before each. A request has 100 series, which spread
+/// over the node's cores. Returns the longest latency.
 async fn send_with_pauses(sender: u32, count: u32, pause: Duration) -> Duration {
     time::sleep(Duration::from_millis(30) * sender).await;
     let mut client = client(7201);
@@ -207,8 +209,8 @@ fn a_query_skips_the_cores_that_have_none_of_its_series() {
         session.run(CORES, |mut client| async move {
             assert_eq!(query_pod(&mut client, 0).await, ("1".to_owned(), CORES));
 
-            // The query has opened the block files. The node then adds their series to the filters
-            // by which queries skip cores.
+            // The query has opened the block files. The node then adds their series to each core's
+            // filter, which lets a query skip the cores that have none of its series.
             time::sleep(Duration::from_secs(10)).await;
             for pod in 0..20 {
                 let (count, cores) = query_pod(&mut client, pod).await;

@@ -38,8 +38,8 @@ fn run<F: Future<Output = ()> + 'static>(script: impl FnOnce(Rc<World>) -> F) {
     });
 }
 
-/// Sends a health check. A connection that the stuck core has accepted gets no response, so this
-/// retries on new connections.
+/// Sends a health check. A connection that a stuck worker thread of the node has accepted gets no
+/// response, so this retries on new connections.
 async fn probe(port: u16, path: &str) -> Response {
     loop {
         if let Ok(Ok(response)) = time::timeout(SECOND / 50, crate::client(port).get(path)).await {

@@ -28,7 +28,8 @@ fn one_sample_each(count: u32) -> Vec<u8> {
     writer.body()
 }
 
-/// Random values, which take at least six bytes each.
+/// The body of remote write request `number`. Its values are random, so each takes at least six
+/// bytes after compression.
 fn body(number: i64, first_ms: i64) -> Vec<u8> {
     let mut rng = Rng::new(number as u64);
     let mut writer = WriteRequestWriter::default();

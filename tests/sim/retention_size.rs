@@ -61,7 +61,8 @@ async fn write_days(client: &mut Client, series: (&str, usize), ages: Range<i64>
     }
 }
 
-/// Requests on a new connection, since the node closes idle ones.
+/// Sends a request, and returns the `data` field of the response. Uses a new connection, since the
+/// node closes idle ones.
 async fn data(method: &str, path: &str) -> Value {
     let response = crate::client(7201).send(method, path, &[], b"").await.expect("a response");
     assert!(response.status < 300, "{path}: {}", response.text());
@@ -96,7 +97,8 @@ async fn assert_within_limit() {
     assert!(used <= limit, "{used} bytes of {limit}");
 }
 
-/// Stores 20 days of `slo`, and five times as much of `junk`: about a megabyte.
+/// Stores 20 days of the metric `slo`, and five times as much of the metric `junk`: about a
+/// megabyte in all. Then deletes `junk` if `deletes_junk` is set.
 fn store_slo_and_junk(session: &mut Session, cores: usize, deletes_junk: bool) {
     session.run(cores, |mut client| async move {
         write_days(&mut client, ("slo", 1), 1..21).await;
@@ -118,7 +120,8 @@ fn hidden_and_deleted_series_go_before_history() {
                     Some(serde_json::from_value(rules).unwrap());
             }
 
-            // Freeing the junk is enough to meet this limit, so the limit needs no confirmation.
+            // Removing the samples of `junk` from disk is enough to meet this size limit. The node
+            // need not delete old days, and so does not ask the operator to confirm the limit.
             set_limit(session, 550);
             session.run(CORES, |_| async move {
                 time::sleep(MINUTE).await;
@@ -138,8 +141,8 @@ fn duplicates_are_compacted_before_history_goes() {
             let free_bytes = size("limitBytes").await - size("usedBytes").await;
             assert!((100_000..300_000).contains(&free_bytes), "{free_bytes}");
 
-            // These duplicates are too few to trigger an ordinary compaction, but they exceed the
-            // limit.
+            // These duplicates are too few to trigger an ordinary compaction, but they take the
+            // data over the size limit.
             write_days(&mut client, ("m", 1), 1..31).await;
             time::sleep(MINUTE).await;
             assert_eq!(days("m").await, 30);
@@ -181,7 +184,8 @@ fn a_commit_log_that_waits_for_a_slow_flush_costs_no_history() {
 #[ignore = "system"]
 fn the_limit_holds_after_an_hour_if_a_rewrite_hangs() {
     with_session(3, |session| {
-        // With one core, every file has both metrics, so only a rewrite can free the junk.
+        // With one core, every file has both metrics, so the space of the deleted metric `junk` can
+        // be freed only by rewriting the files.
         store_slo_and_junk(session, 1, true);
         set_limit(session, 900);
 
@@ -200,7 +204,7 @@ fn the_limit_holds_after_an_hour_if_a_rewrite_hangs() {
     });
 }
 
-/// Writes a sample with the time of the clock, as a scrape does.
+/// Writes a sample whose timestamp is the current wall-clock time, as a scrape does.
 async fn scrape() {
     let now_ms = time::wall_ns() / 1_000_000;
     write(&mut crate::client(7201), ("up", 1), now_ms..now_ms + 1).await;

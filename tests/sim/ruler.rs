@@ -55,7 +55,8 @@ fn rules_continue_after_a_restart_of_a_standalone_node() {
 
 #[test]
 fn a_pager_gets_each_page_and_each_resolution_once() {
-    // In seed 564, a node loses its quorum after a suspension during which one core had no target.
+    // Seed 564 suspends a node's machine while one of the node's cores has no scrape target. Later
+    // the node loses its quorum.
     for seed in [1, 2, 3, 564] {
         let report = run_pages(seed).unwrap_or_else(|failure| panic!("{failure}"));
         assert!(report.count(Event::PageCompared) >= 10, "{report:?}");

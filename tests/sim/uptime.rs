@@ -13,7 +13,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 const DAY_MS: i64 = 86_400_000;
 const FILES: usize = 4;
 
-/// The block files that are not in quarantine.
+/// The node's block files, except those that it has set aside as corrupt.
 fn block_files() -> Vec<PathBuf> {
     let dir = Path::new("/data/blocks/00000000");
     let entries = blocking::list_dir(dir).unwrap_or_default().into_iter();
@@ -21,7 +21,8 @@ fn block_files() -> Vec<PathBuf> {
     blocks.map(|entry| dir.join(entry.name)).collect()
 }
 
-/// The uptime must be saved whatever `blocks.freeAfter` is.
+/// The scrub, a background check of all block files, is paced by the node's uptime summed over
+/// restarts. The node must save that uptime to disk whatever the value of `blocks.freeAfter`.
 #[test]
 fn a_scrub_of_half_an_hour_ends_although_the_node_is_killed_every_six_minutes() {
     for (seed, free_after) in [(1, Duration::ZERO), (2, 30 * 24 * 60 * MINUTE)] {
@@ -46,8 +47,8 @@ fn a_scrub_of_half_an_hour_ends_although_the_node_is_killed_every_six_minutes() 
             assert_eq!(files.len(), FILES, "seed {seed}");
             assert!(files.iter().all(|path| session.world().corrupt(path, 100)));
 
-            // Each run of six minutes saves five minutes of uptime, so six runs add up to the half
-            // hour.
+            // In each run of six minutes the node records five minutes of uptime on disk, so six
+            // runs add up to the half hour.
             for _ in 0..6 {
                 let world = Rc::clone(session.world());
                 session.run_node(1, |_| async move {

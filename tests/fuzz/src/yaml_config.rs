@@ -20,7 +20,8 @@ pub fn run(data: &[u8]) {
     // Ignored and unsupported keys are printed only in a comment, so they do not load back.
     let mut wanted = Config { ignored_keys: Vec::new(), unsupported_keys: Vec::new(), ..config };
     wanted.prometheus.problems.clear();
-    // The secrets of other sites are not printed, and `Debug` hides them too.
+    // The secrets for connections to other data centers (`sites`) are not printed, so they do not
+    // load back. This compares the `Debug` output, which hides the secrets too.
     assert_eq!(format!("{:?}", again.sites), format!("{:?}", wanted.sites), "{printed}");
     wanted.sites = again.sites.clone();
     assert_eq!(again, wanted, "{printed}");

@@ -13,7 +13,8 @@ fn expiry(in_ms: i64) -> String {
     Timestamp::from_ms(now_ms() + in_ms).unwrap().to_string()
 }
 
-/// Credentials as metadata services give them.
+/// Temporary AWS credentials that expire in `in_ms`, as the JSON that the metadata service of an
+/// instance or a container returns.
 fn json(key: &str, in_ms: i64) -> String {
     let fields = serde_json::json!({
         "AccessKeyId": key,
@@ -42,7 +43,8 @@ fn signer(request: &Request) -> String {
     format!("{} {} {token}", parts[0], parts[2]).trim().to_owned()
 }
 
-/// Lists backups with these variables. Also returns the [`signer`] of the last request, if any.
+/// Runs `backup list` against a mock of S3, with the environment `variables`. Returns the command's
+/// output, and the key, region and token that signed the last S3 request, if any.
 fn list(variables: &[(&str, &str)]) -> (CommandOutput, String) {
     let bucket = Bucket::start();
     let last = Arc::new(Mutex::new(String::new()));
@@ -185,7 +187,7 @@ fn credentials_are_renewed_before_they_expire_and_when_they_are_rejected() {
             let is_first = signer(request).starts_with("1 ");
             if is_first && !is_rejected {
                 // Slows the requests down, so that half of the first key's lifetime passes within
-                // three.
+                // three requests.
                 std::thread::sleep(Duration::from_millis(700));
             }
             let is_late = is_first && is_rejected && request.is("PUT", "/files/");

@@ -23,7 +23,7 @@ pub fn restart(storage: &Storage, node: &mut Node, args: &[&str]) {
 }
 
 /// Waits until the node has finished the bucket requests that follow its start: the verification of
-/// its objects, and the first garbage collection.
+/// the objects that it has uploaded, and the first garbage collection.
 fn wait_until_active(node: &Node) {
     wait_until("the node has verified its objects", || {
         let status = status(&mut node.client());
@@ -37,7 +37,8 @@ fn bytes_from_the_bucket(trace: &str) -> u64 {
     trace.match_indices(" bytes from the bucket").map(number_before).sum()
 }
 
-/// Upload, cold and warm reads, late writes, a deletion, garbage collection and the download.
+/// Tests the life of samples in an S3 bucket: their upload, reads with an empty and a filled cache,
+/// late writes, a deletion, garbage collection of old objects, and the download back to disk.
 fn samples_go_to_the_bucket_and_back(storage: &Storage, mut random: Random) {
     let (mut node, mut samples) = uploaded(storage, &["--cores", "0,1"], &mut random);
     samples.assert_served(&mut node.client());
@@ -60,7 +61,8 @@ fn samples_go_to_the_bucket_and_back(storage: &Storage, mut random: Random) {
     assert_eq!(found["data"].as_array().unwrap().len(), SERIES);
     assert_eq!(reads(&node), at_start, "a search of labels needs no request");
 
-    // The selectors of a query run at once, and share the requests for the same pieces.
+    // The selectors of a query run at once, and share the requests for the same parts of the
+    // bucket's objects.
     let selectors: Vec<_> =
         (0..8).map(|n| format!("sum_over_time(old{{n=\"{n}\"}}[30d])")).collect();
     let traced = client.get(&format!("{}&trace=1", query_path(&selectors.join(" or "))));
@@ -81,7 +83,8 @@ fn samples_go_to_the_bucket_and_back(storage: &Storage, mut random: Random) {
     assert!(storage.list("objects").len() > first_objects.len(), "objects are rewritten");
     samples.assert_served(&mut client);
 
-    // The claim from before the restart keeps the old objects until `bucket forget` removes it.
+    // A claim is a file in the bucket that lists the objects which a node needs. The claim from
+    // before the restart protects the old objects until `bucket forget` removes that claim.
     storage.set_delay_ms(0);
     let earlier: Vec<_> = storage.list("claims").into_keys().collect();
     restart(storage, &mut node, &["--blocks.bucket.deleteAfter", "2s"]);
@@ -330,7 +333,9 @@ fn write_files(dir: &Path, files: Vec<(PathBuf, Vec<u8>)>) {
     }
 }
 
-/// `version-1` has an object, a claim, a stub and a record as the first release wrote them.
+/// `version-1` has files as the first release wrote them. From the bucket, it has an object with
+/// samples and the list of the objects that the node needs. From the data directory, it has the
+/// file that stands in for the object, and `bucket.json`.
 #[test]
 fn the_first_formats_are_read() {
     let Some(storage) = Storage::minio() else { return };

@@ -40,7 +40,8 @@ impl Replicas {
         Some(Self { three, hour_ms: now_ms() / HOUR_MS * HOUR_MS })
     }
 
-    /// The start of the block that began `hours` before the test's first block.
+    /// The start of the one-hour block that began `hours` before the block in which the test
+    /// started.
     const fn block_ms(&self, hours: i64) -> i64 {
         self.hour_ms - hours * HOUR_MS
     }
@@ -77,7 +78,8 @@ impl Replicas {
         })
     }
 
-    /// Waits until node 2 has saved to disk its catch-up positions in the journals of both peers.
+    /// Waits until node 2 has fetched the writes that it missed from both peers, and has saved to
+    /// disk how far it has read each peer's list of recent writes.
     fn wait_for_positions(&self) {
         let behind =
             |id| self.metric(2, &format!("m3ring_replica_behind_seconds{{peer=\"{id}\"}}"));
@@ -119,7 +121,8 @@ impl Replicas {
         files
     }
 
-    /// Flips a bit in the files of some blocks, while their node is down.
+    /// Kills node `at`, flips one bit in each of its files of `blocks`, and restarts the node. A
+    /// block is given as the number of hours by which it precedes the test.
     fn corrupt(&mut self, at: usize, blocks: std::ops::Range<i64>, random: &mut Random) {
         self.three.kill(at);
         for path in blocks.flat_map(|hours| self.block_files(at, hours)) {
@@ -239,8 +242,8 @@ fn corrupt_files_are_repaired_and_no_result_is_wrong() {
     });
 }
 
-/// The test removes block files together with the node's register of them, so only repair can
-/// notice that they are missing.
+/// The test removes block files together with the node's manifest of its files (`register`), so
+/// only the background comparison of replicas (repair) can notice that the block files are missing.
 #[test]
 #[ignore = "system"]
 fn a_sweep_finds_what_was_removed_by_hand() {
@@ -249,7 +252,8 @@ fn a_sweep_finds_what_was_removed_by_hand() {
     replicas.flush();
     replicas.wait_for_positions();
 
-    // The nodes have cached the digests of this block by now, and the write makes them outdated.
+    // The nodes have cached the digests of this block by now, and the write makes these digests
+    // outdated.
     replicas.write("kept", replicas.block_ms(3) + 500);
     replicas.flush();
     replicas.wait_for_positions();
@@ -301,7 +305,8 @@ fn a_deletion_makes_repair_read_only_the_blocks_with_a_match() {
     wait_until("each block is one file", || {
         (2..6).all(|hours| replicas.block_files(2, hours).len() == 1)
     });
-    // After a restart, catch-up reads the blocks of all writes that follow its saved positions.
+    // A restarted node reads the blocks of all writes that its peers received after it last saved
+    // its catch-up progress. Those reads must not be mistaken for reads of repair.
     replicas.wait_for_positions();
     sweep(&replicas);
 
@@ -337,7 +342,8 @@ fn replicas_with_different_periods_agree_and_one_that_lost_its_disk_copies_their
     });
     assert_eq!(hours_max(&replicas, 2), Some(1));
 
-    // A late write creates a block file within the time range of a merged period.
+    // A late write creates a block file whose time range is already covered by a file that was
+    // merged from several blocks.
     replicas.write("kept", replicas.block_ms(15) + 1000);
     replicas.flush();
     let before = replicas.wait_until_equal();

@@ -41,8 +41,8 @@ pub fn mean<const N: usize>(
     response["data"]["result"][0]["value"][1].as_str().unwrap().parse().unwrap()
 }
 
-/// A selector for all series of a metric. It differs on each call, so that the node does not know
-/// it to be small, and divides the query among all nodes.
+/// A selector for all series of a metric. It differs on each call, so that the queried node cannot
+/// remember that it matches few series, and therefore divides the query among all nodes.
 fn new_selector(name: &str) -> String {
     format!("{name}{{n!='{}'}}", now_ms())
 }
@@ -60,7 +60,8 @@ fn names(three: &TestCluster, at: usize) -> Json {
     })
 }
 
-/// Waits until two nodes have the same samples, with the same write stamps.
+/// Waits until two nodes have the same samples, with the same write times, which decide between
+/// conflicting values.
 fn until_equal(three: &TestCluster, [one, other]: [usize; 2]) {
     wait_until("the replicas are equal", || three.digests(one) == three.digests(other));
 }
@@ -79,7 +80,8 @@ fn a_correction_that_a_node_missed_counts_everywhere() {
     write(&three, 1, "late", then, 2.0);
     write(&three, 1, "punctual", soon, 2.0);
 
-    // Restarts node 1, so that the write stamps of the corrections must come from its commit log.
+    // Restarts node 1, so that it must recover from its commit log the write times by which the new
+    // values win over the old ones.
     three.kill(0);
     three.kill(1);
     three.revive(1);
@@ -205,7 +207,8 @@ fn a_replica_that_has_missed_deletions_does_not_list_the_series_in_its_files() {
     assert_eq!(names(&three, 2), json!(["again", "kept"]));
 }
 
-/// The node bootstraps from two peers. One peer has the samples, and the other has their deletion.
+/// The node bootstraps from two peers. One peer has the samples, and the other has the tombstone
+/// that deletes them.
 #[test]
 #[ignore = "system"]
 fn a_bootstrap_includes_the_deletions() {
@@ -227,7 +230,8 @@ fn a_bootstrap_includes_the_deletions() {
     assert_eq!(["gone", "kept"].map(|name| mean(&three, 1, "one", name, then)), [0.0, 7.0]);
 }
 
-/// The number of a node's replica reads of one kind.
+/// The number of reads from replicas that node `at` has made in one `way`, which is a part of the
+/// counter's name. For example, `witnessed` counts digest reads.
 fn reads(three: &TestCluster, at: usize, way: &str) -> f64 {
     three.node(at).metric(&format!("m3ring_replica_reads_{way}_total"))
 }
@@ -249,7 +253,8 @@ fn a_replica_at_its_series_limit_stores_what_the_others_have_room_for() {
     assert_eq!(reads(&three, 1, "witnessed"), 0.0);
     until_equal(&three, [0, 2]);
 
-    // Replay and catch-up ignore the limit too.
+    // The series limit applies neither to the replay of the commit log nor to the missed writes
+    // that the restarted node fetches from its peers.
     three.kill(2);
     write(&three, 0, "third", now, 5.0);
     three.revive(2);
@@ -268,8 +273,8 @@ fn series_beyond_the_limit_reach_no_replica_and_digest_reads_go_on() {
     write(&three, 0, "first", now, 7.0);
     until_equal(&three, [0, 1]);
 
-    // The first coordinator, node 2, has no limit itself. Then the nodes with a limit coordinate
-    // the same new series.
+    // The new series are first written through node 2, which has no series limit itself, and then
+    // through the two nodes that have one.
     for at in [2, 0, 1] {
         let body = numbered_body("second", SERIES as usize, &[(now, 4.0)]);
         let rejected = three.client(at).remote_write(&body).expect(429).text();

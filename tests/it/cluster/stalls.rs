@@ -11,8 +11,8 @@ fn query(text: &str) -> String {
 }
 
 /// Reads through node 0 while the node `stalled` is stopped, and returns the response's `data`.
-/// Retries until a hedged request has served the read, rather than the stopped node counting as
-/// down. `path` is called before each attempt.
+/// Retries until a hedged request to another replica has served the read, which does not happen if
+/// the stopped node already counts as down. `path` gives the URL path of each attempt.
 fn hedged(
     three: &TestCluster,
     stalled: usize,
@@ -48,7 +48,8 @@ fn reads_are_hedged_around_a_stalled_node() {
     let series = hedged(&three, 2, || "/api/v1/series?match%5B%5D=found".to_owned(), &[]);
     assert_eq!(series.as_array().unwrap().len(), 150);
 
-    // A truncated result needs a second round, which must go to the replicas that served the first.
+    // A result that the series limit truncates needs a second round of requests between the nodes,
+    // which must go to the replicas that served the first round.
     let cut = [("M3-Limit-Max-Series", "120"), ("M3-Limit-Require-Exhaustive", "false")];
     assert_eq!(hedged(&three, 2, || new("count(found)"), &cut)["result"][0]["value"][1], "120");
 }

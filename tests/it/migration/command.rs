@@ -137,20 +137,21 @@ fn a_year_that_is_imported_twice_compacts_to_the_size_of_one_that_was_written_li
         client.remote_write(&numbered_body("a", SERIES, hours)).expect(200);
     }
 
-    // The file has one series after the other, so every flush of the import writes a part of every
-    // block.
+    // The file has one series after the other, so every flush during the import writes a file for
+    // each day of the year.
     save(&imported, "a", SERIES, &samples);
     for _ in 0..2 {
         assert_eq!(run(&imported, &["import", "jsonl", "a"]).0, Some(0));
     }
 
-    // Samples stay in memory for one more flush, and their files are not compacted until then.
+    // Flushed samples stay in memory until the next flush, and their block files are not compacted
+    // before then.
     for node in [&live, &imported] {
         write_until_flushed(node, &[0], 3.0);
     }
 
-    // A year touches at most 28 periods of 14 days, and the last period may still have a file for
-    // each day.
+    // Compaction merges the daily files of each 14-day period into one file. A year touches at most
+    // 28 such periods, and the last may still have a file for each day.
     for node in [&live, &imported] {
         wait_until("the days are merged into periods", || files_before(node, end_ms).0 <= 28 + 14);
     }
@@ -225,7 +226,7 @@ fn samples_that_a_rule_hides_at_once_are_not_reported_as_stored() {
     let samples = [30, 20, 1, 0].map(|days| (now_ms() - days * DAY_MS, 1.0));
     save(&node, "a", 2, &samples);
 
-    // The second time the series are known.
+    // Imports twice, so that the test covers both new series and series that the node already has.
     for _ in 0..2 {
         let (code, text) = run(&node, &["import", "jsonl", "a"]);
         assert_contains(&text, &["8 samples read, 6 stored, 0 rejected", "2 hidden at once"]);

@@ -8,7 +8,8 @@ use crate::harness::{Client, HOUR_MS, MINUTE_MS, Node, assert_contains, now_ms, 
 use crate::sites::Site;
 use serde_json::{Value, json};
 
-/// A whole hour at least six hours ago, so that tests can write five hours of points after it.
+/// A whole hour at least six hours ago, so that tests can write five hours of OTLP data points
+/// after it.
 fn past_hour_ms() -> i64 {
     now_ms() / HOUR_MS * HOUR_MS - 6 * HOUR_MS
 }
@@ -28,8 +29,8 @@ fn counter(name: &str, is_delta: bool, points: &[Value]) -> Value {
     json!({"name": name, "sum": sum})
 }
 
-/// A delta counter with one point for each of `counts`, in consecutive intervals from `begin_ms`
-/// on. An interval whose count is zero has no point.
+/// An OTLP counter with delta temporality, with one data point for each of `counts`, in consecutive
+/// intervals from `begin_ms` on. An interval whose count is zero has no point.
 fn deltas(name: &str, (begin_ms, interval_ms): (i64, i64), counts: &[i64]) -> Value {
     let starts_ms = (0..).map(|number| begin_ms + number * interval_ms);
     let each = starts_ms.zip(counts).filter(|(_, count)| **count > 0);
@@ -37,7 +38,8 @@ fn deltas(name: &str, (begin_ms, interval_ms): (i64, i64), counts: &[i64]) -> Va
     counter(name, true, &Vec::from_iter(points))
 }
 
-/// The `ResourceMetrics` of a process of the job `shop`.
+/// The `ResourceMetrics` in an OTLP export from the service `shop`, with the further resource
+/// attributes `more`.
 fn resource(more: &[(&str, &str)], metrics: &[Value]) -> Value {
     let all = attributes(&[&[("service.name", "shop")], more].concat());
     json!({"resource": {"attributes": all}, "scopeMetrics": [{"metrics": metrics}]})
@@ -67,7 +69,8 @@ fn only_an_equal_export_is_a_retry() {
     let minute = (past_hour_ms(), MINUTE_MS);
     let gauge = |value| json!({"name": "heap", "gauge": {"dataPoints": [{"asInt": value}]}});
 
-    // Each request is sent twice, the second time for series that are known.
+    // Each request is sent twice, so that the test covers both new series and series that the node
+    // already has.
     for _ in 0..2 {
         for count in [30, 20, 10] {
             send(&mut client, &[deltas("counts", minute, &[count])]);
@@ -167,7 +170,8 @@ fn a_point_that_is_on_its_way_does_not_lower_the_rate() {
     assert_eq!(client.number("rate(late_total[5m])", now), 1.0);
     assert_eq!(client.value("increase(late_total[1m]) == 0", now), Value::Null);
 
-    // Two replicas export at whole minutes, and only one of them has sent the last minute yet.
+    // Two instances of a service export at whole minutes, and only one of them has sent the last
+    // minute yet.
     let end_ms = (now + 20_000) / MINUTE_MS * MINUTE_MS;
     let minutes = (end_ms - 10 * MINUTE_MS, MINUTE_MS);
     send(&mut client, &[deltas("aligned", minutes, &[60; 10])]);
@@ -175,7 +179,8 @@ fn a_point_that_is_on_its_way_does_not_lower_the_rate() {
     assert_eq!(client.number("rate(aligned_total[5m])", end_ms), 2.0);
 }
 
-/// A delta counter with the points `(start, end, count)`. Times are in seconds after `begin_ms`.
+/// An OTLP counter with delta temporality and the data points `(start, end, count)`. Times are in
+/// seconds after `begin_ms`.
 fn points(name: &str, begin_ms: i64, all: impl IntoIterator<Item = (i64, i64, i64)>) -> Value {
     let ms = |seconds: i64| begin_ms + seconds * 1000;
     let each = all.into_iter().map(|(start, end, count)| point((ms(start), ms(end)), count));
@@ -297,7 +302,8 @@ fn deltas_take_little_more_space_than_cumulative_samples() {
     let times_ms = Vec::from_iter(jitter.map(|ms| begin_ms + ms));
     let counts = Vec::from_iter((0..200 * MINUTES).map(|_| random.below(21_i64)));
 
-    // A live process exports all its series once a minute. A history is sent one series at a time.
+    // A live process exports all its series once a minute. A backfill of old data is sent one
+    // series at a time.
     for is_history in [false, true] {
         let [delta_bytes, cumulative_bytes] = [true, false].map(|is_delta| {
             let mut node = Node::start(&["--cores", "0"]);

@@ -34,7 +34,8 @@ struct Alertmanager {
 }
 
 impl Alertmanager {
-    /// With the scheme `https`, it also requires the user `alice` with the password `secret`.
+    /// Starts an Alertmanager, or returns `None` if it or curl is not installed. With the scheme
+    /// `https`, the Alertmanager also requires the user `alice` with the password `secret`.
     fn started(scheme: &str, prefix: &str) -> Option<Self> {
         let program = peer("prometheus-alertmanager")?;
         let curl = peer("curl")?;
@@ -71,7 +72,7 @@ impl Alertmanager {
         format!("{}/api/v2/alerts", self.url)
     }
 
-    /// Waits until just these alerts fire, and returns them.
+    /// Waits until the alerts that fire in this Alertmanager are exactly `names`, and returns them.
     #[track_caller]
     fn wait_for(&self, names: &[&str]) -> Vec<Json> {
         let mut curl = Command::new(&self.curl);
@@ -284,7 +285,8 @@ fn an_alert_that_relabeling_makes_equal_is_kept_by_a_failing_rule_but_not_by_a_r
     node.restart(&args);
     firing(&mut node.client(), "A");
     set(&node, 0.0);
-    // `M3ringRuleFailing` of the removed group is not resolved. It stays until it expires.
+    // The alert `M3ringRuleFailing`, which the node sent about the removed group's failing rule, is
+    // not resolved. It stays in Alertmanager until it expires.
     alertmanager.wait_for(&["Ended", "M3ringRuleFailing"]);
 }
 

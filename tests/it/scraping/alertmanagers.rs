@@ -20,7 +20,7 @@ fn start_server() -> Exporter {
     })
 }
 
-/// A node with an alert that always fires.
+/// Starts a node with an alert that always fires, and with `entries` as `alerting.alertmanagers`.
 fn start(entries: &Json) -> Node {
     let dir = Arc::new(TempDir::new("scraping"));
     write(&dir, "rules.yml", "groups: [{name: g, rules: [{alert: A, expr: vector(1)}]}]");

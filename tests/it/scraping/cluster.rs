@@ -221,8 +221,8 @@ fn targets_that_are_removed_as_their_owner_dies_get_stale_markers() {
     for spec in &cluster.specs {
         write(&spec.dir, "targets.json", &list(2));
     }
-    // A target's owner waits some seconds for another node to take over before it writes stale
-    // markers. The kill comes within that wait.
+    // When a target is removed, the node that scraped it waits some seconds for another node to
+    // take over before it writes stale markers. The kill comes within that wait.
     wait_until("all nodes have the new list", || targets(client, "").len() == 2);
     cluster.kill(2);
     wait_for(client, "count(up) == 2 and count(a) == 2");

@@ -20,7 +20,8 @@ fn start_with(config: &Json, flags: &[&str]) -> Node {
     Node::start_in(&prepare(config), &[&ARGS, flags].concat())
 }
 
-/// The output of `--check`, which must succeed.
+/// Runs the configuration check `m3ring --check` with `flags`, and returns its output. The check
+/// must succeed.
 fn check(dir: &TempDir, flags: &[&str]) -> String {
     let mut command = Command::new(program());
     let output = command.current_dir(dir.path()).arg("--check").args(flags).output().unwrap();

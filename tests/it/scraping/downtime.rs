@@ -83,8 +83,8 @@ fn rules(client: &mut Client) -> Vec<Json> {
     all.and_then(|all| all.as_array().cloned()).unwrap_or_default()
 }
 
-/// Waits for enough evaluations without an error that the rules read only scrapes from after this
-/// call.
+/// Waits until the rules have been evaluated seven times without an error. By then they read only
+/// samples that were scraped after this call began.
 fn wait_for_current_rules(node: &Node) {
     let client = &mut node.client();
     let mut times = BTreeSet::new();

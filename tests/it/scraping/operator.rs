@@ -19,7 +19,8 @@ fn directories() -> Arc<TempDir> {
     dir
 }
 
-/// Writes the file in the operator's layout. `jobs` are YAML, and `more` has other sections.
+/// Writes a gzipped Prometheus configuration as the Prometheus operator would. Each of `jobs` is
+/// the YAML of a scrape job, and `more` has further top-level sections.
 fn configure(dir: &TempDir, jobs: &[String], more: &str) {
     let global = "global:\n  scrape_interval: 1s\n  evaluation_interval: 1s\n  external_labels:\n    \
                   prometheus: monitoring/k8s\n    prometheus_replica: $(POD_NAME)\n";
@@ -119,7 +120,8 @@ fn accepted(dir: &Arc<TempDir>, exporter: &Exporter, jobs: &[(&str, Json)]) -> V
     let client = &mut node.client();
     wait_until("each job is scraped or reported", || {
         let reported = problems(client).concat();
-        // A job with a variable is reported as a problem but still scraped, so it is not rejected.
+        // A job that contains an unexpanded `$(NAME)` variable is reported as a problem but still
+        // scraped, so it is not rejected.
         let is_rejected = |name: &String| {
             reported.contains(name) && !reported.contains(&format!(r#"{name}\" has a variable"#))
         };

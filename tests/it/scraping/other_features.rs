@@ -7,7 +7,8 @@ use serde_json::{Value as Json, json};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
-/// One job with a target for each path, which all have the label `instance="host"`.
+/// A configuration with one scrape job that has a target for each of `paths`. All targets have the
+/// label `instance="host"`.
 fn twins(exporter: &Exporter, paths: &[&str]) -> Json {
     let group = |path: &&str| {
         let labels = json!({ "instance": "host", "__metrics_path__": path });

@@ -30,7 +30,8 @@ pub(super) fn serve(stream: impl Read + Write, respond: impl Fn(&str) -> String)
     }
 }
 
-/// Runs `handle` for each connection, with its number.
+/// Listens on a free local port, and returns its address. Runs `handle` on a new thread for each
+/// connection, and passes it the number of earlier connections.
 pub(super) fn listen(handle: impl Fn(TcpStream, usize) + Send + Sync + 'static) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = listener.local_addr().unwrap();
@@ -219,8 +220,8 @@ fn a_target_that_rejects_every_token_fails_no_other() {
     let node = start(&config(&[job]));
     wait_for(&mut node.client(), "min(count_over_time(up[1h])) >= 4");
     wait_for(&mut node.client(), "up{p='good'} == 1");
-    // Expects at most three token requests: one from the core of each of the two targets, and one
-    // to replace the rejected token.
+    // Expects at most three token requests: one for each of the two targets, which different worker
+    // threads may scrape, and one to replace the rejected token.
     assert!(requests.load(SeqCst) <= 3, "{requests:?}");
 }
 

@@ -67,8 +67,8 @@ impl Mock {
     fn serve(&self, stream: &TcpStream) {
         let mut from = BufReader::new(stream);
         let mut requests = std::iter::from_fn(|| Request::read(&mut from)).peekable();
-        // The node requests the remote's configuration on separate connections, which are not
-        // counted.
+        // The node requests the configuration of this mock server on separate connections, which
+        // are not counted.
         if requests.peek().is_some_and(|first| first.is("GET", "/status/config")) {
             let mut to = stream;
             let _ = requests.try_for_each(|_| to.write_all(&rejection(404, "")));
@@ -127,7 +127,7 @@ fn head(kind: &str, more: &str) -> Vec<u8> {
     format!("HTTP/1.1 200 OK\r\nContent-Type: {kind}\r\n{more}\r\n").into_bytes()
 }
 
-/// The head of a body of a terabyte.
+/// An HTTP response head that announces a body of a terabyte, with the content type `kind`.
 fn endless_head(kind: &str) -> Vec<u8> {
     head(kind, "Content-Length: 1000000000000\r\n")
 }
@@ -158,7 +158,8 @@ fn samples() -> Vec<u8> {
     encode_response([&[series()][..]])
 }
 
-/// A frame with one chunk of [`series`].
+/// A frame of a streamed remote read response. It has the labels of [`series`], and one chunk with
+/// the given `encoding` and `data`.
 fn frame(encoding: u64, data: &[u8]) -> Vec<u8> {
     let mut chunk = Vec::new();
     let mut message = Vec::new();
@@ -189,7 +190,8 @@ fn assert_fails(response: Response, status: u16, words: &str) {
     assert_contains(json["error"].as_str().unwrap(), &["remote site eu: ", words]);
 }
 
-/// A site with `mock` as its remote, whose queries may take 16 MiB.
+/// Starts a node that queries `mock` as a remote data center, with the further settings `more` for
+/// that remote. Each query of the node may use 16 MiB of memory.
 fn site_of(mock: &Mock, more: &Json) -> Site {
     let limits = json!({ "limits": { "perQuery": { "maxMemoryBytes": "16MiB" } } });
     let remotes = with_remotes(&[remote("eu", mock.addr, more)]);
@@ -356,7 +358,7 @@ fn partial_results_are_checked_like_samples() {
     mock.set_bytes(whole(FRAGMENTS, "Content-Encoding: gzip\r\n", &gzip(&vec![1; 32 << 20])));
     fails(422, "maxMemoryBytes");
 
-    // No partials, and two million empty warnings.
+    // A response with no partial results, and with two million empty warnings.
     let mut dense = vec![1, 1, 0, 0];
     write_varint(&mut dense, 2 << 20);
     dense.resize(dense.len() + (2 << 20), 0);

@@ -93,8 +93,9 @@ fn prometheus_results() -> Scenario {
 fn graphite_results() -> Scenario {
     vec![
         store("«100000×m{__g0__=\"a\",__g1__=\"b§\",n=\"§\"} 1 NOW000\n»"),
-        // The response's buffer is allocated at once, but becomes resident and is reserved only as
-        // it is filled. The test counts allocations, so it allows for the difference.
+        // The response's buffer is allocated at once, but becomes resident and counts against the
+        // memory limit only as it is filled. The test counts allocations, so it allows 24 MiB more
+        // than the limit.
         form("GET /render", "target=a.*&from=-1min").unreserved(24),
         form("GET /metrics/find", "query=a.*"),
         form("GET /metrics/expand", "query=a.*"),

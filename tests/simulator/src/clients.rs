@@ -174,7 +174,8 @@ impl Clients {
         report.add(&self.state.borrow().counts);
     }
 
-    /// Sets whether a write that waits for disk space is a failure from now on.
+    /// Sets whether, from now on, the test fails if a write is slow, as when the node waits for
+    /// disk space instead of rejecting the write.
     pub(crate) fn expect_quick_writes(&self, are_quick: bool) {
         self.state.borrow_mut().are_writes_quick = are_quick;
     }
@@ -189,8 +190,8 @@ impl Clients {
         self.state.borrow_mut().incarnation += 1;
     }
 
-    /// Compares all samples and series with the ledgers as soon as the node responds, and then
-    /// stops the node.
+    /// Compares all samples and series with the clients' records of their writes (the ledgers) as
+    /// soon as the node responds, and then stops the node.
     pub(crate) fn compare_and_stop(&self, world: &Rc<World>) {
         self.state.borrow_mut().is_last = true;
         let state = Rc::clone(&self.state);
@@ -199,7 +200,7 @@ impl Clients {
         let world_too = Rc::clone(world);
 
         world.spawn(async move {
-            // Clients that still wait for a response from an earlier incarnation time out first.
+            // Clients that still wait for a response from before the node's restart time out first.
             time::sleep(Duration::from_secs(6)).await;
             actor.learn_namespaces().await;
             for namespace in [Namespace::Raw, Namespace::Agg] {
@@ -216,7 +217,7 @@ impl Clients {
         });
     }
 
-    /// Takes the oldest snapshot that has not been opened yet.
+    /// Takes the oldest snapshot that the test has not yet validated by starting a node on it.
     pub(crate) fn next_snapshot(&self) -> Option<Snapshot> {
         let mut state = self.state.borrow_mut();
         (!state.snapshots.is_empty()).then(|| state.snapshots.remove(0))
@@ -243,16 +244,16 @@ impl Actor {
         self.state.borrow().is_last
     }
 
-    /// Returns whether [`Namespace::Agg`] exists, and if so counts one more request in flight to
-    /// it.
+    /// Returns whether the aggregated namespace ([`Namespace::Agg`]) exists, and if so counts one
+    /// more request in flight to it.
     pub(crate) fn enter_agg(&self) -> bool {
         let mut state = self.state.borrow_mut();
         state.agg_open += u32::from(state.is_agg_there);
         state.is_agg_there
     }
 
-    /// Chooses a namespace for a request, which is in flight until [`Self::leave`]. Returns `None`
-    /// if the chosen namespace does not exist.
+    /// Chooses a namespace for a request, which counts as in flight until the call of
+    /// [`Self::leave`]. Returns `None` if the chosen namespace does not exist.
     fn enter_any(&mut self) -> Option<Namespace> {
         let namespace = if self.rng.chance(300) { Namespace::Agg } else { Namespace::Raw };
         (namespace == Namespace::Raw || self.enter_agg()).then_some(namespace)
@@ -264,8 +265,9 @@ impl Actor {
         }
     }
 
-    /// Reads a namespace and compares its samples with the ledger. `writer` restricts the read to
-    /// one writer's series. Returns false if no response came.
+    /// Reads a namespace and compares its samples with the clients' record of their writes (the
+    /// ledger). `writer` restricts the read to one writer's series. Returns false if no response
+    /// came.
     async fn read_all(&mut self, namespace: Namespace, writer: Option<u32>) -> bool {
         if namespace == Namespace::Agg && !self.enter_agg() {
             return true;
@@ -297,7 +299,8 @@ impl Actor {
         }
     }
 
-    /// Asks the node whether [`Namespace::Agg`] exists, and retries until the node responds.
+    /// Asks the node whether the aggregated namespace exists, and records the answer. Retries until
+    /// the node responds.
     async fn learn_namespaces(&mut self) {
         loop {
             if let Ok(response) = self.client.get(NAMESPACE).await
@@ -339,7 +342,9 @@ pub(crate) async fn read_namespace(
     Some(decode_samples(&response, namespace, generation))
 }
 
-/// The samples of a remote read response.
+/// The samples of a remote read response, as the bits of each value by series and timestamp. Panics
+/// if a series of the aggregated namespace is from before the namespace was last created empty,
+/// which shows in a label that differs from `generation`.
 pub(crate) fn decode_samples(
     response: &Response,
     namespace: Namespace,
@@ -390,7 +395,8 @@ fn histogram_of(value: f64) -> Option<Histogram> {
     })
 }
 
-/// Adds a sample to `body`, as a float or as the histogram that stands for `value`.
+/// Adds a sample to `body`. Some values are sent as a native histogram whose sum is `value`, and
+/// the others as a float.
 pub(crate) fn push_sample(
     body: &mut WriteRequestWriter,
     labels: &[(&str, &str)],
@@ -403,7 +409,8 @@ pub(crate) fn push_sample(
     };
 }
 
-/// Sends writes until the node is started for the last time.
+/// Sends random writes for the series of `writer`, until the final phase of the run, in which the
+/// node is started once more to have all its samples checked.
 async fn write(mut actor: Actor, writer: u32) {
     let mut own = WriterSeries::default();
     let mut unacked = Vec::new();
@@ -441,7 +448,8 @@ struct WriterSeries {
     first: u64,
 }
 
-/// Chooses what to write: mostly new timestamps, sometimes earlier ones.
+/// Chooses the samples of a write request, and records them as sent. Most are newer than the last
+/// sample of their series, and some are older.
 fn request(
     actor: &mut Actor,
     namespace: Namespace,
@@ -522,8 +530,9 @@ async fn send(actor: &mut Actor, namespace: Namespace, keys: &[(SampleKey, u64)]
         body.push(&[("__name__", "simulated"), ("number", "never")], far, 1.0);
     }
 
-    // Sometimes adds a sample that is older than the retention of `raw`. It expires when `raw`
-    // takes over from the implicit namespace.
+    // Sometimes adds a sample that is older than the retention of `raw`. The node's built-in
+    // namespace accepts it, and it expires when a client creates the namespace `raw`, which takes
+    // over the built-in namespace's samples.
     let is_old = namespace == Namespace::Raw && actor.rng.chance(100);
     if is_old {
         let ms = now_ms() - OLD_MS - actor.rng.below(86_400_000) as i64;
@@ -533,8 +542,8 @@ async fn send(actor: &mut Actor, namespace: Namespace, keys: &[(SampleKey, u64)]
     let headers: &[_] = if namespace == Namespace::Agg { &POLICY } else { &[] };
     let (path, body, success) = body.finish();
     let begun = time::now();
-    // The node may have restarted by the time its response arrives, so the flag is read both before
-    // and after the request.
+    // The node may have restarted by the time its response arrives, so `are_writes_quick` is read
+    // both before and after the request.
     let were_writes_quick = actor.state.borrow().are_writes_quick;
     let response = actor.client.send("POST", path, headers, &body).await;
     if let Ok(response) = &response {
@@ -570,7 +579,8 @@ async fn send(actor: &mut Actor, namespace: Namespace, keys: &[(SampleKey, u64)]
     response.is_some()
 }
 
-/// Reads, searches and compares with the ledgers until the node is started for the last time.
+/// Reads samples and searches for series, and compares the results with the clients' records of
+/// their writes. Ends when the node is started for the final check of the run.
 async fn read(mut actor: Actor) {
     while !actor.is_last() {
         actor.pause(60).await;
@@ -594,7 +604,7 @@ async fn read(mut actor: Actor) {
     }
 }
 
-/// Deletes series and cleans tombstones until the node is started for the last time.
+/// Deletes series and cleans tombstones until the node is started for the final check of the run.
 async fn delete_series(mut actor: Actor) {
     while !actor.is_last() {
         actor.pause(250).await;
@@ -667,7 +677,7 @@ async fn delete_range(
     state.counts.note(Event::Deletion, u64::from(response.is_some()));
 }
 
-/// Creates and deletes namespaces until the node is started for the last time.
+/// Creates and deletes namespaces until the node is started for the final check of the run.
 async fn administer(mut actor: Actor) {
     let mut is_raw_created = false;
     while !actor.is_last() {
@@ -703,9 +713,9 @@ async fn delete_agg(actor: &mut Actor) {
     settle(actor, deleted.is_ok_and(|response| response.status == 200), false).await;
 }
 
-/// Records whether [`Namespace::Agg`] exists after a request to create or delete it. If the request
-/// has succeeded (`is_done`), the answer is `is_there`. Otherwise this asks the node, which may
-/// have restarted meanwhile.
+/// Records whether the aggregated namespace exists after a request to create or delete it. If the
+/// request has succeeded (`is_done`), the answer is `is_there`. Otherwise this asks the node, which
+/// may have restarted meanwhile.
 async fn settle(actor: &mut Actor, is_done: bool, is_there: bool) {
     if is_done {
         let mut state = actor.state.borrow_mut();

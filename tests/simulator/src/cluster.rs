@@ -71,7 +71,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// How often the cluster is polled while a run waits for it.
 const POLL_EVERY: Duration = Duration::from_millis(500);
 
-/// Runs `seed`.
+/// Simulates a cluster with the clients and the faults that `seed` chooses.
 ///
 /// # Errors
 /// [`Failure`] if a response is wrong, a node exits by itself, or the cluster does not recover.
@@ -87,7 +87,8 @@ pub fn run_with_site(seed: u64) -> Result<Report, Failure> {
     run_seed(seed, "--sites ", |rng| Plan::choose(seed, rng).with_site())
 }
 
-/// Runs `seed` with a [`RulerScenario`]. Consecutive seeds cycle through the scenarios.
+/// Runs `seed` with a script of faults against recording and alerting rules ([`RulerScenario`]).
+/// Consecutive seeds cycle through the scenarios.
 ///
 /// # Errors
 /// As [`run`], and if an alert or a recorded series is interrupted, or a failover is late.
@@ -95,15 +96,17 @@ pub fn run_rules(seed: u64) -> Result<Report, Failure> {
     run_seed(seed, "--rules ", |rng| Plan::for_ruler(seed, rng))
 }
 
-/// Runs `seed` with edits of rules, outages and a sender that retries.
+/// Runs `seed` with edits of alerting rules, outages of nodes, and a remote write client that
+/// retries. Checks the notifications that a pager would get.
 ///
 /// # Errors
-/// [`Failure`] if a page or a resolution is false, repeated or missing.
+/// [`Failure`] if a notification that an alert fires or is resolved is false, repeated or missing.
 pub fn run_pages(seed: u64) -> Result<Report, Failure> {
     run_seed(seed, "--pages ", |rng| Plan::for_pages(seed, rng))
 }
 
-/// Runs `seed` with a [`ProgressScenario`]. Consecutive seeds cycle through the scenarios.
+/// Runs `seed` with a script of overload or of a partly broken node ([`ProgressScenario`]).
+/// Consecutive seeds cycle through the scenarios.
 ///
 /// # Errors
 /// As [`run`], and if a request fails or is late although the cluster could serve it.
@@ -111,23 +114,25 @@ pub fn run_progress(seed: u64) -> Result<Report, Failure> {
     run_seed(seed, "--progress ", |rng| Plan::for_progress(seed, rng))
 }
 
-/// Runs `seed` with retention rules that change, among deletions, moves, restores and wrong clocks.
+/// Runs `seed` with retention rules that change, among deletions, shard moves, restores of backups
+/// and wrong clocks.
 ///
 /// # Errors
-/// As [`run`], and if a sample that a rule hides is read, or is freed too early or never.
+/// As [`run`], and if a sample that has expired under a rule is read, or is removed from disk too
+/// early or never.
 pub fn run_retention(seed: u64) -> Result<Report, Failure> {
     run_seed(seed, "--retention ", |rng| Plan::for_retention(seed, rng))
 }
 
-/// Runs `seed` with writers of OTLP deltas.
+/// Runs `seed` with clients that send OTLP counters with delta temporality.
 ///
 /// # Errors
-/// As [`run`], and if a point does not count exactly once.
+/// As [`run`], and if a data point is not counted exactly once in the queried totals.
 pub fn run_deltas(seed: u64) -> Result<Report, Failure> {
     run_seed(seed, "--deltas ", |rng| Plan::for_deltas(seed, rng))
 }
 
-/// Runs `seed` with scrape targets.
+/// Runs `seed` with targets that the cluster scrapes.
 ///
 /// # Errors
 /// As [`run`], and if a fault of the cluster shows in the series of a target.
@@ -135,10 +140,11 @@ pub fn run_scraping(seed: u64) -> Result<Report, Failure> {
     run_seed(seed, "--scraping ", Plan::for_scraping)
 }
 
-/// Runs `seed` with a bucket whose requests are slow, lost and late.
+/// Runs `seed` with old blocks in an S3 bucket, whose requests are slow, lost and late.
 ///
 /// # Errors
-/// As [`run`], and if an object is overwritten, deleted while it is needed, or never collected.
+/// As [`run`], and if an object is overwritten, deleted while it is needed, or never
+/// garbage-collected.
 pub fn run_bucket(seed: u64) -> Result<Report, Failure> {
     run_seed(seed, "--bucket ", |rng| Plan::for_bucket(seed, rng))
 }
@@ -324,7 +330,8 @@ impl Simulation {
         self.all_nodes().iter().for_each(|node| self.start(node));
     }
 
-    /// Starts a node that is down. A destroyed node stays down until it has left the placement.
+    /// Starts a node that is down. A node that is marked as destroyed stays down until it has been
+    /// removed from the placement, the list of the cluster's nodes.
     fn start(&self, node: &Rc<Machine>) {
         node.is_destroyed.update(|is_destroyed| is_destroyed && self.is_member(node));
         if !node.is_running() && !node.is_destroyed.get() {
@@ -358,7 +365,8 @@ impl Simulation {
         }
     }
 
-    /// Whether the placement in etcd names a node.
+    /// Whether `node` is in the placement, the list of the cluster's nodes and their shards in
+    /// etcd.
     fn is_member(&self, node: &Machine) -> bool {
         self.etcd.placement().instances.contains_key(&name_of(node.id))
     }

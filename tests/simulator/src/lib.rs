@@ -73,7 +73,7 @@ const FULL_DISKS: u32 = 250;
 /// other snapshots are opened at the end of the run.
 const OPENED_EARLY: u32 = 300;
 
-/// Runs `seed`.
+/// Simulates a single node with the clients and the faults that `seed` chooses.
 ///
 /// # Errors
 /// [`Failure`] if an acknowledged sample is lost, if something is read that was never sent, or if
@@ -152,7 +152,7 @@ fn run_node(settings: &Settings) -> Option<Result<(), NodeError>> {
     match catch_unwind(AssertUnwindSafe(|| node::run(settings, |_| {}))) {
         Ok(result) => Some(result),
         Err(payload) if payload.is::<NodeEnded>() => None,
-        // A client saw a violated invariant.
+        // Any other panic comes from a simulated client that saw a violated invariant.
         Err(payload) => resume_unwind(payload),
     }
 }
@@ -207,7 +207,8 @@ impl NodeRunner {
             self.fill_disk_sometimes();
         }
 
-        // On a full disk, the node frees deleted namespaces before their grace period ends.
+        // On a full disk, the node removes the data of a deleted namespace before the usual delay
+        // (`free_after`) has passed.
         let are_kept = !self.has_full_disk && self.rng.chance(500);
         if !are_kept {
             self.settings.config.free_after = Duration::ZERO;
@@ -236,7 +237,7 @@ impl NodeRunner {
         Report { trace: self.world.trace(), polls: self.world.polls(), ..self.report }
     }
 
-    /// Runs one incarnation, until a crash, an I/O error or a signal ends it.
+    /// Starts the node, and runs it until a crash, an I/O error or a signal ends it.
     fn one(&mut self) {
         self.settings.cpus = (0..self.rng.between(1, 3) as usize).collect();
         let faults = self.faults();
@@ -253,7 +254,7 @@ impl NodeRunner {
         let ended = self.start();
 
         // If the node has exited before its scheduled crash or stop, cancels that, so that it does
-        // not hit the next incarnation.
+        // not hit the node after its next start.
         ends.set(true);
         let injected = self.world.injected() - before;
         self.world.set_faults(Faults { short: faults.short, ..Faults::default() });
@@ -261,7 +262,8 @@ impl NodeRunner {
         self.clients.node_ended();
     }
 
-    /// Chooses the I/O faults of the next incarnation. Half of the incarnations get no errors.
+    /// Chooses the I/O faults to inject from the node's next start until its exit. In half of the
+    /// cases there are no errors.
     fn faults(&mut self) -> Faults {
         let short = if self.rng.chance(500) { 30 } else { 0 };
         let none = Faults { short, ..Faults::default() };
@@ -302,7 +304,8 @@ impl NodeRunner {
         });
     }
 
-    /// Schedules a crash or a graceful stop of the next incarnation. Setting `is_over` cancels it.
+    /// Schedules a crash or a graceful stop of the node, at a random time after its next start.
+    /// Setting `is_over` cancels it.
     fn end_some_time(&mut self, is_over: &Rc<Cell<bool>>) {
         // Some crashes and stops come while the node is still starting.
         let usual = if self.has_full_disk { 4000 } else { 1500 };
@@ -348,8 +351,8 @@ impl NodeRunner {
         let event = match (ended, self.world.end()) {
             (Some(Ok(())), _) => Event::Stop,
             (Some(Err(error)), _) => {
-                // A namespace that was created just before the last exit has no number yet, and on
-                // a full disk the node cannot store one.
+                // A namespace that was created just before the last exit has no internal id yet.
+                // The node assigns the id at its start, and cannot store it on a full disk.
                 let is_excused = injected > 0 || error.to_string().contains(NO_SPACE_FOR_NUMBERS);
                 assert!(is_excused, "the node did not start: {error}");
                 Event::FaultExit
@@ -366,8 +369,8 @@ impl NodeRunner {
         self.report.note(event, 1);
     }
 
-    /// Starts a node with the oldest unopened snapshot as its data directory, and validates that
-    /// node's samples. Returns false if there is no such snapshot.
+    /// Starts a node whose data directory is the oldest snapshot that has not been checked yet, and
+    /// validates that node's samples. Returns false if there is no such snapshot.
     fn open_snapshot(&mut self) -> bool {
         let Some(taken) = self.clients.next_snapshot() else { return false };
         let name = taken.name.clone();
@@ -395,8 +398,8 @@ impl NodeRunner {
         true
     }
 
-    /// Runs the last incarnation, in which nothing fails and all samples are compared with the
-    /// ledgers.
+    /// Starts the node for the last time, without faults, and compares all its samples with the
+    /// clients' records of their writes.
     fn last(&mut self) {
         self.settings.cpus = (0..self.rng.between(1, 3) as usize).collect();
         self.world.set_faults(Faults::default());

@@ -9,7 +9,8 @@ use std::path::Path;
 /// days.
 const PERIODS: [Span; 2] = [Span::from_s(4 * 3600), Span::from_s(8 * 3600)];
 
-/// The files of all namespaces on the disk of the current machine.
+/// The block files of all namespaces, and any other files in their directories, on the disk of the
+/// current machine.
 pub(crate) fn block_files() -> Vec<DirEntry> {
     let list = |dir: &Path| list_dir(dir).unwrap_or_default();
     let blocks = Path::new("/data/blocks");

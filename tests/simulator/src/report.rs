@@ -141,7 +141,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Adds the figures of another run.
+    /// Adds the counts of another run to this report, and combines the hashes of the two runs.
     pub fn add(&mut self, other: &Self) {
         self.trace ^= other.trace;
         self.polls += other.polls;

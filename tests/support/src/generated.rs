@@ -6,12 +6,14 @@ use std::path::{Path, PathBuf};
 
 const COMMAND: &str = "M3RING_WRITE_DOCS=1 cargo test --lib reference";
 
-/// Asserts that `docs/{name}` has the content `text`, or writes it if [`COMMAND`] runs the test.
+/// Asserts that `docs/{name}` consists of `text` and a note that the page is generated. Writes the
+/// page instead if `M3RING_WRITE_DOCS` is set.
 pub fn check_page(name: &str, text: &str) {
     check_file(name, &format!("{text}\n<!-- Generated from the code by: {COMMAND} -->\n"));
 }
 
-/// Like [`check_page`], for one table of a page. It is found by its first line.
+/// Asserts that the page `docs/{name}` contains the generated `table`, or updates the table if
+/// `M3RING_WRITE_DOCS` is set. The table is found in the page by its first line.
 pub fn check_table(name: &str, table: &str) {
     let page = std::fs::read_to_string(path_of(name)).expect("the page exists");
     let head = table.lines().next().expect("a table has a head");

@@ -136,7 +136,8 @@ pub(super) fn put_all() {
     }
 }
 
-/// Samples of all kinds.
+/// A request to store floats and a native histogram. Some samples identify their series by its
+/// labels, and the others by the number that the receiving core has given the series.
 fn samples(namespace: NamespaceId, series: &Labels) -> StoreSamples {
     let mut samples = m3_metric::Samples::default();
     let mut buffer = series.as_bytes().to_vec();

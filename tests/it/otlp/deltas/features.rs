@@ -9,7 +9,8 @@ use crate::resolutions::add_namespace_of;
 use crate::sites::{Site, Target, merged, remote, target, with_remotes, with_targets};
 use serde_json::{Value, json};
 
-/// The first value of an instant query of the hourly namespace; zero if there is none.
+/// The first value of an instant query of the data that is downsampled to one value per hour; zero
+/// if there is none.
 fn hourly(client: &mut Client, query: &str, ms: i64) -> f64 {
     let form = encode_form(&[("query", query), ("time", &(ms / 1000).to_string())]);
     let headers = [("M3-Metrics-Type", "aggregated"), ("M3-Storage-Policy", "1h:720h")];
@@ -195,8 +196,8 @@ fn writers_at_several_sites_add_up_and_copies_count_once() {
     assert_eq!(totals(&us), [600.0, 1.0, 3.0, 1.0]);
     assert_eq!(annotations(&us.client().instant("increase(orders_total[10m])", end_ms)), "");
 
-    // One export was retried at another site. The sites' sums do not show which points both have,
-    // so the query must warn.
+    // The export of host `a` goes to two data centers, as after a retry. Their sums do not show
+    // which data points both have, so a query across them must warn.
     let alone = Site::started(&with_remotes(&[remote("eu", eu.addr, &json!({}))]));
     for host in ["a", "d"] {
         send_with(&mut alone.client(), &[], &[resource(&[("host.name", host)], &metrics)]);

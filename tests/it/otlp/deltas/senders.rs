@@ -30,8 +30,9 @@ struct Service {
 }
 
 impl Service {
-    /// Sends an hour of the counters `NAME_delta` and `NAME_cumulative`, some requests twice and
-    /// all in any order. Returns the number of events.
+    /// Generates an hour of events, and exports their counts by OTLP as the counters `NAME_delta`
+    /// and `NAME_cumulative`. The exports are sent in random order, and some twice. Returns the
+    /// number of events.
     fn send(&self, client: &mut Client, name: &str, begin_ms: i64, random: &mut Random) -> i64 {
         let mut requests = Vec::new();
         let mut events = 0;
@@ -76,7 +77,7 @@ impl Service {
         }
 
         // A request never has the same export twice, because the node would count that as two
-        // replicas instead of as a retry.
+        // instances of the service instead of as a retry.
         while !requests.is_empty() {
             let mut batch: Vec<Value> = Vec::new();
             while batch.len() < 50 && !requests.is_empty() {
@@ -115,7 +116,8 @@ fn graph(client: &mut Client, query: &str, (start_ms, end_ms): (i64, i64), step_
     }
 }
 
-/// Whether `delta` has each value of `cumulative`, up to what jitter explains.
+/// Whether the query result `delta` has each value of `cumulative` at the same time, within the 1%
+/// that jitter in the timestamps can cause.
 fn has_values_of(delta: &Graph, cumulative: &Graph) -> bool {
     cumulative.values.iter().all(|(time, wanted)| {
         let is_close = |got: &f64| {
@@ -125,7 +127,8 @@ fn has_values_of(delta: &Graph, cumulative: &Graph) -> bool {
     })
 }
 
-/// Calls of a function with the selector `X`, and with a subquery of it.
+/// PromQL queries that call `function` on the placeholder selector `X`. A function that takes a
+/// range gets two queries: one with a range selector, and one with a subquery.
 fn calls_of(function: &Function) -> Vec<String> {
     let call = |range: &str| {
         let args = function.args.iter().enumerate().map(|(at, kind)| match kind {
@@ -184,8 +187,8 @@ fn every_function_gives_the_graph_of_a_cumulative_counter_or_says_why_not() {
                     "{call} of {service:?} in {dialect}: {:?} against {:?}, {}",
                     delta.values, cumulative.values, delta.annotations
                 );
-                // With deltas all replicas share one series, so functions that count series or
-                // their changes give other results.
+                // With deltas all instances of the service share one series, so functions that
+                // count series or their changes give other results.
                 let counts_series = ["count(", "sum(changes(", "sum(present_over_time(X[5m])"];
                 if service.replicas > 1 && counts_series.iter().any(|of| call.starts_with(of)) {
                     continue;

@@ -6,7 +6,8 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// Lists the series of a namespace, or the `number` label values of one `writer`, and validates the
-/// list against the ledger. Returns false if no response came.
+/// list against the clients' record of their writes and deletions (the ledger). Returns false if no
+/// response came.
 pub(super) async fn search(actor: &mut Actor, namespace: Namespace, writer: Option<u32>) -> bool {
     if namespace == Namespace::Agg && !actor.enter_agg() {
         return true;
@@ -34,7 +35,8 @@ pub(super) async fn search(actor: &mut Actor, namespace: Namespace, writer: Opti
     response.is_some()
 }
 
-/// The series that a search response lists, as the ledger numbers them: `writer << 16 | number`.
+/// The series that a search response lists, each as the id `writer << 16 | number`, made of the
+/// labels `writer` and `number`. If `writer` is given, the response lists only values of `number`.
 fn series_in(response: &Value, writer: Option<u32>) -> BTreeSet<u32> {
     let number = |text: &Value| -> u32 {
         let parsed = text.as_str().and_then(|text| text.parse().ok());

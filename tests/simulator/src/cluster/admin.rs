@@ -12,7 +12,8 @@ use std::rc::Rc;
 pub(super) const NAMESPACES: &str = "/api/v1/services/m3db/namespace";
 pub(super) const PLACEMENT: &str = "/api/v1/services/m3db/placement";
 
-/// Creates the placement and the namespace, and waits until all nodes serve them.
+/// Creates the placement, which assigns the shards to nodes, and the namespace for the test's
+/// samples. Waits until all nodes in the placement are ready.
 pub(super) async fn create(sim: &Simulation) {
     if sim.plan.has_bad_etcd {
         sim.etcd.set_all(Behavior::Losing { per_mille: 50 });
@@ -47,8 +48,9 @@ async fn create_database(sim: &Simulation, node: &Machine) -> Result<(), String>
     node.post("/api/v1/database/create", &request).await.map(drop)
 }
 
-/// Creates the placement, and a namespace that accepts old samples. A shard move copies only past
-/// blocks as files, so a run needs old samples to exercise that.
+/// Creates the placement, which assigns the shards to nodes, and a namespace that accepts old
+/// samples. A shard move copies only past blocks as files, so a run needs old samples to exercise
+/// that.
 async fn create_with_cold_writes(sim: &Simulation, node: &Machine) -> Result<(), String> {
     if sim.members().is_empty() {
         let members = &sim.machines[..sim.plan.members.into()];
@@ -64,7 +66,8 @@ async fn create_with_cold_writes(sim: &Simulation, node: &Machine) -> Result<(),
     node.post(NAMESPACES, &json!({ "name": NAMESPACE, "options": options })).await.map(drop)
 }
 
-/// The JSON that describes `node` in requests to the placement endpoints.
+/// The JSON that describes `node` in requests that create or change the placement, the list of the
+/// cluster's nodes.
 pub(super) fn instance(node: &Machine) -> Value {
     let id = name_of(node.id);
     let host = if node.has_host_name.get() { id.clone() } else { node.id.ip().to_string() };
@@ -82,7 +85,8 @@ pub(super) async fn all_ready(sim: &Simulation) -> Result<(), String> {
     sim.any_node().post(&format!("{NAMESPACES}/ready"), &name).await.map(drop)
 }
 
-/// Gives the placement new versions until the faults end.
+/// In runs with etcd faults, repeatedly stores the unchanged placement (the assignment of shards to
+/// nodes), until the faults end. Checks that each acknowledged version is higher than the last.
 pub(super) async fn change_placement(sim: Rc<Simulation>) {
     let mut acked = 0;
     while sim.plan.has_bad_etcd && !sim.is_calm.get() {
@@ -96,7 +100,8 @@ pub(super) async fn change_placement(sim: Rc<Simulation>) {
     }
 }
 
-/// Stores the placement unchanged, and returns its new version.
+/// Reads the placement (the assignment of shards to nodes) and stores it again unchanged. Returns
+/// its new version number.
 pub(super) async fn store_again(node: &Machine) -> Result<u64, String> {
     let mut document = node.get(PLACEMENT).await?;
     document["confirm"] = json!(true);

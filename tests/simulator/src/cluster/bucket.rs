@@ -54,8 +54,9 @@ const TIMING: Timing = Timing {
     earlier_runs_after: Duration::from_millis(1500),
 };
 
-/// Chooses the bucket settings of a node. Unless `collects` is set, the node collects no garbage
-/// during a run. Runs that restore a disk without claiming its objects need that.
+/// Chooses the bucket settings of a node. Unless `collects` is set, the node deletes no unused
+/// objects from the bucket during a run. That is needed by runs that restore an old copy of a disk,
+/// without having protected the objects that the copy refers to.
 pub(super) fn setup(rng: &mut Rng, collects: bool) -> Arc<BucketSetup> {
     let options = BucketOptions {
         url: format!("s3://{BUCKET_NAME}/{PREFIX}"),
@@ -80,8 +81,9 @@ pub(super) fn setup(rng: &mut Rng, collects: bool) -> Arc<BucketSetup> {
     Arc::new(setup)
 }
 
-/// Sets the uptime after which a node deletes the claims that it wrote before a restart, which is a
-/// day in production. Takes effect at the node's next start.
+/// Sets the uptime after which a node deletes the claims that it wrote before a restart. A claim is
+/// a file in the bucket that lists the objects which the node needs. In production that uptime is a
+/// day. Takes effect at the node's next start.
 fn set_day(node: &Machine, day: Duration) {
     let mut settings = node.settings.borrow_mut();
     let setup = settings.bucket.as_mut().expect("the node has a bucket");
@@ -93,7 +95,8 @@ async fn status(node: &Machine) -> Result<BucketStatus, String> {
     Ok(serde_json::from_value(response["data"].take()).expect("the status is understood"))
 }
 
-/// Like [`until`], but the first retries come after short pauses, so that a run waits less.
+/// Repeats `attempt` until it succeeds, and panics after a timeout. Unlike in [`until`], the first
+/// retries come after short pauses, so that a run waits less.
 async fn soon<T>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T, String>) -> T {
     for pause_ms in [10, 20, 50, 100, 100, 200, 200, 200] {
         if let Ok(done) = attempt().await {
@@ -145,7 +148,8 @@ pub(super) async fn play(sim: &Rc<Simulation>, race: Option<Race>) {
 }
 
 impl<'a> Run<'a> {
-    /// The nodes that should be running between two steps.
+    /// The nodes that should be running between two steps of the test. A run with a standalone node
+    /// uses only the first machine, until it has cloned that node.
     fn nodes(&self) -> Vec<Rc<Machine>> {
         let count = if self.sim.plan.is_standalone() && self.twin.is_none() { 1 } else { 9 };
         self.sim.machines.iter().take(count).cloned().collect()
@@ -222,9 +226,11 @@ impl<'a> Run<'a> {
     async fn start_all(&self) {
         let sim = self.sim;
         if let Some(twin) = &self.twin {
-            // The protocol assumes that the original writes a claim before its clone has run for a
-            // day, so the clone's day is long until then. It takes two claims to be sure, because
-            // one may have been in flight when the disk was cloned.
+            // A claim is a file in the bucket that protects the objects which a node needs. After a
+            // delay, a day in production, a cloned node deletes the claims that the original wrote
+            // before the cloning. The protocol assumes that the original has written a new claim by
+            // then, so the clone's delay stays long until that has happened. It takes two claims to
+            // be sure, because one may have been in flight when the disk was cloned.
             let has_renewed = self.claims_of_original() >= twin.claims_before + 2;
             set_day(&sim.machines[1], if has_renewed { TIMING.earlier_runs_after } else { HOUR });
         }
@@ -243,9 +249,9 @@ impl<'a> Run<'a> {
         written.get(&self.sim.machines[0].id).copied().unwrap_or_default()
     }
 
-    /// Crashes or stops a node, in half of the cases while it works on an object, and starts it
-    /// again. If there are other replicas, the node may miss writes and a deletion, or lose its
-    /// disk.
+    /// Crashes or stops a node, in half of the cases while requests for objects in the bucket are
+    /// in flight, and starts it again. If there are other replicas, the node may miss writes and a
+    /// deletion, or lose its disk.
     async fn restart(&mut self) {
         let sim = self.sim;
         if sim.chance(500) {
@@ -273,8 +279,9 @@ impl<'a> Run<'a> {
         self.start_all().await;
     }
 
-    /// Starts a [`Twin`] on a clone of the first node's disk. In half of the cases the original is
-    /// down for a while, but not so long that the clone would delete the original's claims.
+    /// Starts a second standalone node on a clone of the first node's disk. In half of the cases
+    /// the original is down for a while, but not so long that the clone would delete the original's
+    /// claims, the files in the bucket that protect its objects from garbage collection.
     async fn clone_node(&mut self) {
         let sim = self.sim;
         let [original, node] = [0, 1].map(|at| Rc::clone(&sim.machines[at]));
@@ -359,8 +366,9 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Sets a node's clock wrong by days for a moment. To that node, periods may then look old
-    /// enough to upload, and marked objects old enough to delete.
+    /// Sets a node's clock wrong by days for a moment. To that node, blocks may then look old
+    /// enough to upload, and objects that garbage collection has marked as unused old enough to
+    /// delete.
     async fn misset_clock(&mut self) {
         let sim = self.sim;
         let node = self.any_database().any_member();

@@ -58,8 +58,8 @@ pub(super) async fn play(sim: &Rc<Simulation>) {
     add_namespace(&sim.machines[0], "hours", 100, aggregation).await;
     let site_tasks = site::start(sim);
 
-    // Waits until the retention rule is in force. Earlier points would be downsampled only by a
-    // backfill.
+    // Waits until the retention rule is in force. Data points that are written before then would be
+    // downsampled only by a manual backfill.
     sim.pause(5000, 6000).await;
     let first = run.write(EXPIRED_MINUTES).await;
     for _ in 1..8 {
@@ -77,7 +77,8 @@ pub(super) async fn play(sim: &Rc<Simulation>) {
         run.check().await;
     }
 
-    // A very late retry must not replace the sum of a window whose other points are freed.
+    // A very late retry of the first export must not replace the downsampled sum of an hour whose
+    // other raw data points have expired and are gone from disk.
     run.send(&first).await;
     sim.pause(20_000, 21_000).await;
 
@@ -92,8 +93,8 @@ pub(super) fn any_member(sim: &Simulation) -> Rc<Machine> {
     Rc::clone(sim.one_of(&sim.members()))
 }
 
-/// Replaces a node in the placement, or restarts one after a crash or a stop, sometimes with an
-/// empty disk.
+/// Replaces a node of the cluster by a spare node, or restarts a node after a crash or a stop,
+/// sometimes with an empty disk.
 pub(super) async fn disturb(sim: Rc<Simulation>) {
     sim.pause(0, 1500).await;
     let node = any_member(&sim);
@@ -120,7 +121,8 @@ pub(super) async fn disturb(sim: Rc<Simulation>) {
 
 /// The JSON of an OTLP export with `points`. All exports have the same resource, so `number` goes
 /// into a gauge to keep an export from looking like a retry of another. The sum is not monotonic,
-/// so that its name gets no `_total` and matches the forwarding selector.
+/// so that its name gets no `_total` and matches the selector of the series that are forwarded to
+/// the second data center.
 fn request_of(number: usize, points: &[Point]) -> String {
     let attribute = |key, value: u64| json!([{ "key": key, "value": { "intValue": value } }]);
     let points = points.iter().map(|point| {
@@ -134,7 +136,8 @@ fn request_of(number: usize, points: &[Point]) -> String {
     json!({ "resourceMetrics": [{ "scopeMetrics": [scope] }] }).to_string()
 }
 
-/// Queries the increase of each series, from `hours` before the start of the run until its end.
+/// Queries the increase of each series, from `hours` before the start of the run until an hour
+/// after that start.
 async fn increases(node: &Machine, hours: i64) -> Result<Totals, String> {
     let end = seconds(EPOCH_MS + HOUR_MS);
     let path = format!("/api/v1/query?query=increase(simulated[{}h])&time={end}", hours + 1);
@@ -147,8 +150,8 @@ async fn increases(node: &Machine, hours: i64) -> Result<Totals, String> {
 }
 
 impl Run<'_> {
-    /// Sends a new export with points that are current or have one of these ages, and returns its
-    /// body.
+    /// Sends a new OTLP export, and returns its body. Each of its data points is either current, or
+    /// one of `ages_minutes` older than the start of the run.
     async fn write(&mut self, ages_minutes: &[i64]) -> String {
         let sim = self.sim;
         let points = Vec::from_iter((0..SERIES).filter(|_| sim.chance(600)).map(|series| {
@@ -162,7 +165,7 @@ impl Run<'_> {
         body
     }
 
-    /// Sends an export until it is acknowledged. In half of the cases sends it once more, as a
+    /// Sends an OTLP export until it is acknowledged. In half of the cases sends it once more, as a
     /// retry.
     async fn send(&self, body: &str) {
         let sim = self.sim;

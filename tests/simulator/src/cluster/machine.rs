@@ -40,7 +40,7 @@ pub(super) struct Machine {
     pub has_host_name: Cell<bool>,
 }
 
-/// The placement's instance id of the node on `host`.
+/// The name of the node on `host`, which is its instance id in the cluster's list of nodes.
 pub(super) fn name_of(host: HostId) -> String {
     format!("n{}", host.0)
 }
@@ -119,8 +119,8 @@ impl Machine {
         }
     }
 
-    /// Stalls the syncs of the node's local copy of etcd. The node cannot save a new placement, and
-    /// so keeps using the old one.
+    /// Stalls the syncs of the node's local copy of etcd. The node cannot save a new placement
+    /// (assignment of shards to nodes), and so keeps using the old one.
     pub(super) fn stall_placement(&self) {
         tracing::info!("{self:?} does not sync its copy of etcd");
         self.host().stall_syncs(|path| path.starts_with("/data/kv"));

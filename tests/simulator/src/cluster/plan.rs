@@ -196,8 +196,8 @@ impl Plan {
             _ => Self::without_moves(rng),
         };
 
-        // Scripts rely on being the only writers, and the expected results of rules assume that no
-        // sample is lost.
+        // Scripted scenarios rely on being the only writers, and the expected results of recording
+        // and alerting rules assume that no sample is lost.
         let allows_ruler = !matches!(plan.moves, Moves::Scripted(_)) && !plan.loses_majority;
         let plan = Self { has_tenants: allows_ruler && seed % 3 == 1, ..plan };
         Self { has_ruler: allows_ruler && seed.is_multiple_of(5), ..plan }
@@ -213,9 +213,9 @@ impl Plan {
         }
     }
 
-    /// The plan of a `--pages` seed. Only every fourth seed has a cluster, which takes much longer
-    /// to run. In every third seed the nodes scrape the rules' inputs. Every second cluster has old
-    /// blocks to merge.
+    /// The plan of a `--pages` seed, which checks the notifications of alerts. Only every fourth
+    /// seed has a cluster, which takes much longer to run. In every third seed the nodes scrape the
+    /// rules' inputs. Every second cluster has old blocks to merge.
     pub(super) fn for_pages(seed: u64, rng: &mut Rng) -> Self {
         let nodes = if seed.is_multiple_of(4) { 3 } else { 1 };
         let scenario = Scenario::Pages {
@@ -225,8 +225,9 @@ impl Plan {
         Self { nodes, has_ruler: true, ..Self::scripted((scenario, &[nodes]), rng) }
     }
 
-    /// The plan of a `--progress` seed: three replicas on three or five nodes. Three of the scripts
-    /// with a half-broken node also downsample.
+    /// The plan of a `--progress` seed, which checks that requests succeed under overload or while
+    /// a node is partly broken. It has three replicas on three or five nodes. Three of the scripts
+    /// with a broken node also downsample.
     pub(super) fn for_progress(seed: u64, rng: &mut Rng) -> Self {
         use ProgressScenario as Script;
         let script = Script::ALL[seed as usize % Script::ALL.len()];
@@ -237,8 +238,9 @@ impl Plan {
         let has_windows =
             matches!(script, Script::CannotCallOut | Script::CannotReachOnePeer | Script::SlowDisk);
 
-        // Runs with a bucket have no rules, because the bucket and Alertmanager share a machine.
-        // Nor do `SeriesBurst` and the two scripts that count all work of the nodes.
+        // Runs with a bucket have no recording or alerting rules, because the bucket and
+        // Alertmanager share a machine. Nor do `SeriesBurst` and the two scripts that count all
+        // work of the nodes.
         let has_ruler = !has_bucket
             && !matches!(script, Script::ClientsLeave | Script::FailingWrites)
             && script != Script::SeriesBurst;
@@ -262,15 +264,16 @@ impl Plan {
         matches!(self.moves, Moves::Scripted(Scenario::Progress(FailingNameServer | HangingMount)))
     }
 
-    /// The plan of a `--retention` seed. The seeds cycle through a standalone node, a cluster with
-    /// one replica, and two clusters with three replicas.
+    /// The plan of a `--retention` seed, which tests retention rules. The seeds cycle through a
+    /// standalone node, a cluster with one replica, and two clusters with three replicas.
     pub(super) fn for_retention(seed: u64, rng: &mut Rng) -> Self {
         let (nodes, replicas) = [(1, 1), (3, 1), (4, 3), (4, 3)][seed as usize % 4];
         let plan = Self::scripted((Scenario::RetentionRules, &[replicas]), rng);
         Self { nodes, has_repair: rng.chance(700), ..plan }
     }
 
-    /// Three replicas, a spare node and a second site. Every third seed has a bucket.
+    /// The plan of a `--deltas` seed, which tests OTLP delta counters: three replicas, a spare node
+    /// and a second data center. Every third seed uploads old blocks to an S3 bucket.
     pub(super) fn for_deltas(seed: u64, rng: &mut Rng) -> Self {
         let plan = Self::scripted((Scenario::Deltas, &[3]), rng);
         Self { nodes: 4, has_repair: true, has_bucket: seed % 3 == 2, ..plan }.with_site()
@@ -280,9 +283,10 @@ impl Plan {
         Self { has_tenants: true, ..Self::scripted((Scenario::Scraping, &[3]), rng) }
     }
 
-    /// The plan of a `--bucket` seed. Most seeds have standalone nodes, which run fastest, and the
-    /// rest have clusters of one to three replicas. A few seeds play a scripted race. One seed in
-    /// 1000 plays a long run with retention rules, which also downsamples.
+    /// The plan of a `--bucket` seed, which tests keeping old blocks in an S3 bucket. Most seeds
+    /// have standalone nodes, which run fastest, and the rest have clusters of one to three
+    /// replicas. A few seeds play a scripted race condition. One seed in 1000 plays a long run with
+    /// retention rules, which also downsamples.
     pub(super) fn for_bucket(seed: u64, rng: &mut Rng) -> Self {
         if seed % 1000 == 999 {
             return Self { has_bucket: true, ..Self::for_retention(seed / 1000, rng) };
@@ -339,11 +343,12 @@ impl Plan {
             _ => Self::with_tier(rng),
         };
 
-        // Limits the clock skew. If most nodes closed a window too early, its wrong value would get
-        // a later write stamp than the right value, and would win the conflict.
+        // Limits the clock skew. If most nodes ended a downsampling interval too early, its wrong
+        // value would get a later write time than the right value, and so would overwrite the right
+        // value.
         let plan = Self { skew_ms: plan.skew_ms.min(300), ..plan };
 
-        // The expected values of windows assume that no input sample is lost.
+        // The expected downsampled values assume that no input sample is lost.
         let plan = Self { loses_majority: false, ..plan };
         let needs_summaries = matches!(plan.moves, Moves::Scripted(_)) && plan.tier.is_none();
         let has_rollup_rates = !needs_summaries && rng.chance(600);
@@ -366,8 +371,8 @@ impl Plan {
         let replicas = [1, 2, 3, 3][rng.index(4)];
         let nodes = (replicas + 1).max(3) + u8::from(rng.chance(300));
 
-        // If retentions change, the nodes free nothing: samples that a shortened retention hides
-        // must still exist when it is lengthened again.
+        // If retentions change, the nodes remove no expired data from disk: samples that a
+        // shortened retention hides must still exist when it is lengthened again.
         let free_after_s = [None, Some(0), Some(6), Some(6)][rng.index(4)];
         let free_after_s = free_after_s.filter(|_| !faults.has_changes);
         Self {
@@ -490,7 +495,7 @@ impl Plan {
 
     /// Adds a second data center. The run then has no deletions, since they are not forwarded. It
     /// has no loss of a majority, since the lost samples may already have been forwarded. And it
-    /// has no rules, which would fail whenever the second data center does.
+    /// has no recording or alerting rules, which would fail whenever the second data center does.
     pub(super) fn with_site(self) -> Self {
         let moves = match self.moves {
             Moves::Scripted(Scenario::MajorityLosesDisks | Scenario::OnlyReplicaIsCorrupt) => {
@@ -503,28 +508,31 @@ impl Plan {
     }
 
     /// Whether the nodes query the second data center. They do not in runs that downsample, since
-    /// it lacks the aggregated namespaces, or in scripts, which rely on the timing of their reads.
+    /// it lacks the aggregated namespaces, or in scripted scenarios, which rely on the timing of
+    /// their reads.
     pub(super) fn has_remote(&self) -> bool {
         self.site.is_some() && !self.has_windows && !matches!(self.moves, Moves::Scripted(_))
     }
 
     /// Whether, at the end of the run, a node must have no samples of shards that it does not own.
-    /// That is not required if `free_after` is zero: a write or a catch-up that was in flight may
-    /// then store samples after their shard was freed.
+    /// That is not required if the data of a shard that has moved away is deleted without delay
+    /// (`free_after` is zero): a write or a catch-up from a peer that was in flight may then store
+    /// samples after that deletion.
     pub(super) fn frees_all(&self) -> bool {
         self.moves == Moves::None || self.free_after.is_some_and(|after| !after.is_zero())
     }
 
-    /// Whether the first value stored for a window must include all acknowledged samples. That is
-    /// not required of shard sets with two aggregators under random faults: an aggregator that
-    /// cannot reach its partner works alone, and may miss writes.
+    /// Whether the first value stored for a downsampling interval must include all acknowledged
+    /// samples. That is not required under random faults if each shard has only two aggregators
+    /// (dedicated downsampling nodes): an aggregator that cannot reach its partner works alone, and
+    /// may miss writes.
     pub(super) fn has_exact_windows(&self) -> bool {
         self.tier.is_none_or(|tier| tier.members > 2) || matches!(self.moves, Moves::Scripted(_))
     }
 
-    /// Whether downsampling switches from the storage nodes to the aggregator tier during the run.
-    /// Both keep their own copy of the input samples, and two writes for one timestamp could leave
-    /// the copies different.
+    /// Whether downsampling switches from the storage nodes to dedicated aggregator nodes during
+    /// the run. Both keep their own copy of the input samples, and two writes for one timestamp
+    /// could leave the copies different.
     pub(super) fn has_switch(&self) -> bool {
         self.tier.is_some_and(|tier| tier.is_late)
     }
@@ -553,7 +561,8 @@ impl Plan {
         1 + self.nodes + self.aggregators() + self.etcd_members
     }
 
-    /// The number of aggregators: the members of the tier, and one spare that can replace a member.
+    /// The number of aggregators, the nodes that only downsample. It includes one spare that can
+    /// replace another aggregator.
     fn aggregators(&self) -> u8 {
         self.tier.map_or(0, |tier| tier.sets * tier.members + 1)
     }
@@ -562,7 +571,7 @@ impl Plan {
         node.0 > self.nodes
     }
 
-    /// Whether the namespace has cold writes.
+    /// Whether the run's namespace accepts samples for past blocks, which M3 calls cold writes.
     pub(super) fn accepts_old_samples(&self) -> bool {
         self.moves != Moves::None || self.has_corrections && !self.has_windows
     }
@@ -606,8 +615,8 @@ impl Plan {
         }
 
         if matches!(self.moves, Moves::Scripted(Scenario::RetentionRules | Scenario::Deltas)) {
-            // Each node gets another grace period, so that replicas free the same samples at
-            // different times.
+            // Each node gets a different delay before it removes expired samples from disk, so that
+            // replicas remove the same samples at different times.
             settings.config.free_after =
                 Duration::from_secs(rng.between(FREE_AFTER_S, 2 * FREE_AFTER_S));
             settings.flush.log_bytes_max = 1 << rng.between(6, 11);
@@ -643,7 +652,8 @@ impl Plan {
     fn shrink_pools(&self, settings: &mut Settings) {
         let (requests_max, concurrency) = match self.moves {
             Moves::Scripted(Scenario::Progress(ProgressScenario::Burst)) => (2, 4),
-            // Allows enough requests between nodes that many query fragments queue on the cores.
+            // Allows enough requests between nodes that many parts of distributed queries wait for
+            // the nodes' cores.
             Moves::Scripted(Scenario::Progress(_)) => (32, 3),
             // The other scripts rely on the order of their requests, which queueing would change.
             Moves::Scripted(_) => return,
@@ -669,7 +679,8 @@ impl Plan {
             let mut coordinator = json!({ "listenAddress": at(host, API_PORT) });
             if host != site {
                 // This is the reference node, with which the cluster's results are compared. The
-                // cluster's namespace is created by M3's API and so has the M3 dialect.
+                // cluster's namespace is created by M3's API, so the cluster evaluates queries in
+                // M3's dialect of PromQL, and this node must too.
                 coordinator["query"] = json!({ "dialect": "m3" });
             }
             return json!({ "coordinator": coordinator }).to_string();

@@ -86,7 +86,8 @@ fn parse_time_ms(text: &Value) -> i64 {
     (ns / 1_000_000) as i64
 }
 
-/// Creates the rule groups if the run has any, and waits until their [`STEADY`] alerts fire.
+/// Creates the rule groups if the run has any, and waits until the alerts whose condition always
+/// holds ([`STEADY`]) fire.
 pub(super) async fn prepare(sim: &Rc<Simulation>) {
     if !sim.plan.has_ruler {
         return;
@@ -149,9 +150,10 @@ fn note_unwritten_turn(sim: &Simulation, group: &Value) {
     unwritten.entry(name).or_default().insert(parse_time_ms(&rule["lastEvaluation"]));
 }
 
-/// The time of the last turn before `turn_ms` whose results could not be written, if there was one.
-/// `stored_ms` is the last turn that stored the alert. The failed turn need not directly precede
-/// `turn_ms`, because the group may have waited for senders in between.
+/// The time of the rule group's last evaluation before `turn_ms` whose results could not be
+/// written, if there was one. `stored_ms` is the last evaluation that stored a sample of the alert
+/// in question. The failed evaluation need not directly precede `turn_ms`, because after an outage
+/// the group pauses while clients retry their writes.
 fn unwritten_turn(sim: &Simulation, group: &str, stored_ms: i64, turn_ms: i64) -> Option<i64> {
     let previous_ms = turn_ms - INTERVAL_MS;
     if sim.ruler.failed_writes_ms.borrow().range(previous_ms..turn_ms).next().is_some() {
@@ -175,8 +177,9 @@ async fn groups(sim: &Simulation, node: &Machine) -> Result<Vec<Value>, String> 
             assert!(is_firing || alert.name != STEADY, "{node:?} lists {alert:?} as pending again");
             sim.count(Event::AlertStateValidated, 1);
 
-            // Checks the state only if it belongs to the listed turn. A failing rule lists its old
-            // alerts, and during a turn the alerts change before `lastEvaluation` does.
+            // Checks the alert's state only if it comes from the evaluation at `lastEvaluation`. A
+            // failing rule lists its old alerts, and during an evaluation the alerts change before
+            // `lastEvaluation` does.
             let turn_ms = parse_time_ms(&rule["lastEvaluation"]);
             let value = listed["value"].as_str().and_then(|text| text.parse().ok());
             if rule["health"] == "ok" && value == alert.value(turn_ms) {
@@ -187,8 +190,8 @@ async fn groups(sim: &Simulation, node: &Machine) -> Result<Vec<Value>, String> 
     Ok(groups)
 }
 
-/// The time of each group's last turn. Fails unless all these turns were later than `after_ms` and
-/// had no error.
+/// The time of each rule group's last evaluation. Fails unless all these evaluations were later
+/// than `after_ms` and had no error.
 pub(super) async fn turns_after(
     sim: &Simulation,
     node: &Machine,
@@ -210,7 +213,7 @@ pub(super) async fn turns_after(
     GROUPS.into_iter().map(turn).collect()
 }
 
-/// The inputs and outputs of the rules, with stale markers.
+/// Reads the series that the recording and alerting rules read and write, including stale markers.
 async fn read_stored(node: &Machine, level: Level) -> Result<Vec<Series>, String> {
     let matcher = Matcher::new(MatchOp::Regex, "__name__", "rule.*|ALERTS.*");
     let response = readers::remote_read(node, level, matcher).await?;
@@ -224,8 +227,8 @@ pub(super) async fn count_stored(sim: &Simulation) -> Result<usize, String> {
     Ok(read_stored(sim.any_node(), Level::All).await?.iter().map(|one| one.points.len()).sum())
 }
 
-/// Waits until all groups are evaluated again and have made up for their missed turns, and
-/// validates the series that they have stored.
+/// Waits until all rule groups are evaluated again and have made up for their missed evaluations,
+/// and validates the series that they have stored.
 async fn check_stored(sim: &Simulation, node: impl Fn() -> Result<Rc<Machine>, String>) {
     let begun_ms = now_ms() - sim.plan.skew_ms;
     let run = async || turns_after(sim, &*node()?, begun_ms).await;
@@ -244,9 +247,9 @@ async fn check_stored(sim: &Simulation, node: impl Fn() -> Result<Rc<Machine>, S
         let alert = Output::from_labels(|name| series.labels.get(name));
         let mut stored_ms = i64::MIN;
         for (ms, _) in series.points.iter().filter(|(_, value)| !is_stale(*value)) {
-            // An alert keeps firing after a turn whose results could not be written, even if its
-            // condition has ended since (decision 0069). In that case the condition must have held
-            // at the failed turn.
+            // An alert keeps firing after an evaluation whose results could not be written, even if
+            // its condition has ended since (decision 0069). In that case the condition must have
+            // held at the failed evaluation.
             let turn_ms = ms + QUERY_OFFSET_MS;
             let is_kept = state == "firing" && alert.value(turn_ms).is_none();
             let unwritten_ms = unwritten_turn(sim, &alert.group, stored_ms, turn_ms);
@@ -262,8 +265,9 @@ async fn check_stored(sim: &Simulation, node: impl Fn() -> Result<Rc<Machine>, S
     sim.ruler.alertmanager.check_ended(sim, "expires");
 }
 
-/// Compares the value that an instant query of `output` would find at each turn with the expected
-/// value. After a missed turn the query finds an earlier turn's value, which is wrong.
+/// For each scheduled evaluation of a recording rule up to `last_ms`, compares the value that an
+/// instant query of its series `output` would find with the expected value. If an evaluation was
+/// missed, the query finds an earlier evaluation's value, which counts as an error.
 fn compare_recorded(
     sim: &Simulation,
     stored: &[Series],
@@ -297,13 +301,13 @@ pub(super) async fn check_final(sim: &Simulation, end_moves: impl Fn() -> Result
         return;
     }
 
-    // With a high network latency a turn can take its whole interval, which leaves no time to make
-    // up for missed turns.
+    // With a high network latency an evaluation of a rule group can take its whole interval, which
+    // leaves no time to make up for missed evaluations.
     network::end_latency(sim);
     check_stored(sim, || end_moves().map(|()| Rc::clone(sim.any_node()))).await;
 
-    // A new leader whose clock was earlier than the start of an alert cannot restore the alert, and
-    // makes it pending again. Waits until such alerts fire.
+    // A node that takes over a rule group while its clock is earlier than the start of an alert
+    // cannot restore the alert, and makes it pending again. Waits until such alerts fire.
     until("a leader does not fire its alerts", async || {
         let groups = groups(sim, sim.any_node()).await?;
         let mut rules = groups.iter().flat_map(|group| list(&group["rules"]));

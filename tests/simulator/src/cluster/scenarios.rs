@@ -29,7 +29,7 @@ const LINKED_MS: u64 = 2000;
 /// Long enough for every node to have run a repair.
 const SWEPT_MS: u64 = 5500;
 
-/// Plays a scenario, and ends its faults.
+/// Plays a scripted scenario, and then heals the network, etcd and the disks.
 pub(super) async fn play(sim: &Rc<Simulation>, scenario: Scenario) {
     let stage = &Stage::new(sim);
     stage.write(&stage.nodes()).await;
@@ -86,8 +86,8 @@ pub(super) async fn play(sim: &Rc<Simulation>, scenario: Scenario) {
     sim.machines.iter().for_each(|node| node.resume_disk());
 }
 
-/// A partition leaves the joiner, which is still copying, with one owner. These two nodes must not
-/// count as a majority.
+/// Node `n` is replacing `l`, one of the three replicas `a`, `b` and `l`, and is still copying the
+/// shards. A partition leaves `n` together with `a`. These two nodes must not count as a majority.
 async fn split_while_copying(stage: &Stage) {
     let [a, b, l, n] = stage.nodes();
     stage.replace_until(Step::Freeze).await;
@@ -95,8 +95,9 @@ async fn split_while_copying(stage: &Stage) {
     stage.write_and_read_everywhere().await;
 }
 
-/// The joiner reaches only `a`. It must not finish with the samples of `a` alone, because `b` and
-/// `l` do not know of the freeze and still accept writes as a majority.
+/// Node `n` is replacing `l`, but of the three replicas it reaches only `a`. It must not complete
+/// the move with the samples of `a` alone. `b` and `l` have not learned that `l` must stop serving
+/// the shards (the freeze), and still accept writes as a majority.
 async fn split_at_freeze(stage: &Stage) {
     let [a, b, l, n] = stage.nodes();
     stage.replace_until(Step::Freeze).await;
@@ -105,8 +106,9 @@ async fn split_at_freeze(stage: &Stage) {
     stage.write_and_read_everywhere().await;
 }
 
-/// A partition cuts off the frozen leaver and `a`, which do not learn that the move finishes. These
-/// two nodes must not count as a majority.
+/// Node `n` is replacing the replica `l`, which has already stopped serving the shards. A partition
+/// cuts off `l` and the replica `a`, which do not learn that the move completes. These two nodes
+/// must not count as a majority.
 async fn split_at_finish(stage: &Stage) {
     let [a, b, l, n] = stage.nodes();
     stage.replace_until(Step::Finish).await;
@@ -115,8 +117,9 @@ async fn split_at_finish(stage: &Stage) {
     stage.write_and_read_everywhere().await;
 }
 
-/// `b` and `l` respond to the joiner before they have saved the freeze to disk. Then they lose
-/// power and restart with the old placement, so the joiner must not have relied on their responses.
+/// Node `n` is replacing `l`. The replicas `b` and `l` respond to `n` before they have saved to
+/// disk that `l` must stop serving the shards (the freeze). Then they lose power and restart with
+/// the old assignment of shards, so `n` must not have relied on their responses.
 async fn stale_sources(stage: &Stage) {
     let [a, b, l, n] = stage.nodes();
     stage.replace_until(Step::Freeze).await;
@@ -131,8 +134,9 @@ async fn stale_sources(stage: &Stage) {
     stage.write_and_read_everywhere().await;
 }
 
-/// `a` and `b` accept a write under the old placement after the joiner has begun to serve. Their
-/// journals do not list the joiner as a replica of that write, but it must still be readable there.
+/// Node `n` has replaced a replica and has begun to serve, but the replicas `a` and `b` still use
+/// the old assignment of shards, and accept a write. They do not record `n` as a replica that
+/// should have that write, but a read through `n` must still return it.
 async fn stale_majority(stage: &Stage) {
     let [a, b, _, n] = stage.nodes();
     stage.replace_until(Step::Freeze).await;
@@ -148,8 +152,8 @@ async fn stale_majority(stage: &Stage) {
     stage.read(&[n]).await;
 }
 
-/// Writes samples that reach only `a` and the leaver. The joiner is cut off from `a`, so it can get
-/// the samples only from the leaver.
+/// Writes samples that reach only the replica `a` and the replica `l`, which node `n` is replacing.
+/// `n` is cut off from `a`, so it can get the samples only from `l`.
 async fn write_to_a_and_leaver(stage: &Stage) {
     let [a, b, l, n] = stage.nodes();
     stage.cut(&[b], &[a, l]);
@@ -157,8 +161,9 @@ async fn write_to_a_and_leaver(stage: &Stage) {
     stage.write(&[a]).await;
 }
 
-/// `a` loses its disk, and bootstraps under the old placement from the leaver, which has already
-/// freed its shards. Only the joiner still has the samples, so that bootstrap must not count.
+/// Node `n` replaces `l`. The replica `a` loses its disk and, still using the old assignment of
+/// shards, copies its data back from `l`, which has already deleted its shards. Only `n` still has
+/// the samples, so `a` must not consider its copy complete.
 async fn stale_bootstrap(stage: &Stage) {
     let [a, b, l, n] = stage.nodes();
     stage.replace_until(Step::Freeze).await;
@@ -177,8 +182,8 @@ async fn stale_bootstrap(stage: &Stage) {
     stage.read(&[a, b]).await;
 }
 
-/// The leaver accepts writes before the freeze, but its commit log is slow to sync them. The
-/// joiner's last round must not miss these writes.
+/// Node `n` is replacing `l`. `l` accepts writes just before it stops serving the shards, but its
+/// commit log is slow to sync them. `n` must not miss these writes when it copies the last samples.
 async fn slow_sync(stage: &Stage) {
     let [a, b, l, n] = stage.nodes();
     stage.replace_until(Step::Freeze).await;
@@ -195,8 +200,9 @@ async fn slow_sync(stage: &Stage) {
     stage.read(&[b, n]).await;
 }
 
-/// Reads begin before the freeze, and wait for `a`, the second replica of the only shard. They
-/// continue only after the leaver has freed the shard, and must not return an incomplete result.
+/// Node `l` is being replaced. Reads begin while it still serves the only shard, and wait for `a`,
+/// the second replica. They continue only after the move has ended and `l` has deleted its copy of
+/// the shard, and must not return an incomplete result.
 async fn slow_read(stage: &Stage) {
     let [a, _, l, _] = stage.nodes();
     stage.replace_until(Step::Freeze).await;
@@ -209,14 +215,15 @@ async fn slow_read(stage: &Stage) {
     reads.await;
 }
 
-/// A write and a deletion can reach the joiner only in its last round.
+/// Node `n` is replacing `l`. A write and a deletion come so late that `n` can get them only when
+/// it copies the last changes, just before the move completes.
 async fn last_changes(stage: &Stage) {
     let [a, b, l, n] = stage.nodes();
     stage.replace_until(Step::Freeze).await;
     write_to_a_and_leaver(stage).await;
 
     // The deletion runs in the background, because its response waits for the unreachable `b`. In
-    // that time the joiner would get the deletion by polling for missed deletions.
+    // that time `n` would get the deletion by polling for missed deletions.
     let sim = Rc::clone(&stage.sim);
     let through = Rc::clone(a);
     let of = Rc::clone(l);
@@ -227,7 +234,8 @@ async fn last_changes(stage: &Stage) {
     stage.read(&[b, n]).await;
 }
 
-/// The only owner accepts writes while a joiner with a high network latency copies in rounds.
+/// Node `l`, the only replica, keeps accepting writes while its replacement `n` copies the shards
+/// in several passes over a slow network.
 async fn writes_during_rounds(stage: &Stage) {
     let [_, _, l, n] = stage.nodes();
     let sim = &stage.sim;
@@ -245,8 +253,9 @@ async fn writes_during_rounds(stage: &Stage) {
     stage.read(&[n]).await;
 }
 
-/// A shard that will have two owners is frozen, and its remaining owner cannot reach the joiner. A
-/// write to that owner alone must not be acknowledged, since the owner loses its disk afterwards.
+/// Node `n` is about to become one of a shard's two replicas, and the move is in its last phase.
+/// The other replica, `owner`, cannot reach `n`. A write to `owner` alone must not be acknowledged,
+/// since `owner` loses its disk afterwards.
 async fn write_without_joiner(stage: &Stage) {
     let [a, _, l, n] = stage.nodes();
     let (operation, owner) = match stage.sim.plan.replicas {
@@ -260,17 +269,20 @@ async fn write_without_joiner(stage: &Stage) {
     stage.wipe(owner).await;
 }
 
-/// Begins `operation`, and writes while its shards are frozen. The journals of the serving owners
-/// list these writes neither for the leaver nor for the joiner.
+/// Begins the shard move `operation`, and writes during its last phase (the freeze), in which the
+/// old node has stopped serving the shards and the new node does not serve them yet. The replicas
+/// that store these writes record neither node as one that should catch up on them.
 async fn write_while_frozen(stage: &Stage, operation: Operation) {
-    // Waits until the nodes have saved their positions in each other's journals.
+    // Waits until the nodes have saved how far they have read each other's lists of recent writes,
+    // from which they catch up.
     stage.wait(4000).await;
     stage.begin_until(operation, Step::Finish).await;
     stage.write(&stage.nodes()).await;
 }
 
-/// One of four nodes is removed. Each remaining node gains shards whose other owners it already
-/// catches up from, and must still get the writes that these shards received during the freeze.
+/// One of four nodes is removed. Each remaining node gains shards from the removed node, and
+/// already fetches missed writes from the other replicas of these shards. It must still get the
+/// writes that these shards received in the last phase of the move, before it became their replica.
 async fn writes_before_gain(stage: &Stage) {
     write_while_frozen(stage, Operation::Remove(Rc::clone(&stage.leaver))).await;
     stage.finish().await;
@@ -278,8 +290,9 @@ async fn writes_before_gain(stage: &Stage) {
     stage.read(&[&stage.a]).await;
 }
 
-/// `step`, a thaw or a cancel, makes the leaver serve again. Reads through the leaver must include
-/// the writes that it missed during the freeze.
+/// A node that is being replaced stops serving its shards, and misses some writes. Then `step`
+/// makes it serve again, by undoing that stop (`Thaw`) or the whole move (`Cancel`). Reads through
+/// that node must include the writes that it missed.
 async fn writes_before_return(stage: &Stage, step: Step) {
     write_while_frozen(stage, stage.replacement()).await;
     take_back(stage, step).await;
@@ -287,8 +300,9 @@ async fn writes_before_return(stage: &Stage, step: Step) {
     stage.read(&[&stage.leaver]).await;
 }
 
-/// Ends a freeze by `step`, a thaw or a cancel, while etcd holds back the finish. etcd holds back
-/// the next freeze too.
+/// Makes a node that has stopped serving its shards for a move (the freeze) serve them again.
+/// `step` undoes either the freeze (`Thaw`) or the whole move (`Cancel`). Meanwhile etcd holds back
+/// the transactions that would complete the move or begin another freeze.
 async fn take_back(stage: &Stage, step: Step) {
     stage.sim.etcd.hold(&[Step::Freeze, Step::Finish]);
     if step == Step::Cancel {
@@ -298,8 +312,9 @@ async fn take_back(stage: &Stage, step: Step) {
     assert!(is_taken, "a freeze does not end by {step:?} within {TIMEOUT:?}");
 }
 
-/// etcd delays a finish until a thaw or a cancel has let the leaver serve again. Neither the
-/// delayed finish nor the last round before it may complete the move that follows.
+/// Node `n` is replacing another node. etcd delays the transaction that completes the move, until
+/// the old node has gone back to serving its shards. The move is then attempted again, and must be
+/// completed neither by the delayed transaction nor on the basis of what `n` copied before it.
 async fn overtaken_finish(stage: &Stage) {
     let [_, b, _, n] = stage.nodes();
     let etcd = &stage.sim.etcd;
@@ -323,8 +338,8 @@ async fn overtaken_finish(stage: &Stage) {
     stage.read(&[b, n]).await;
 }
 
-/// Two owners have a sample. One of them loses its disk, and the joiner cannot reach the other. The
-/// move must not lose the sample.
+/// Node `n` is replacing `l`, and only the replicas `a` and `l` have a sample. One of them loses
+/// its disk, and `n` cannot reach the other. The move must not lose the sample.
 async fn source_loses_disk(stage: &Stage) {
     let [a, b, l, n] = stage.nodes();
     let [wiped, apart]: [Node<'_>; 2] = if stage.sim.chance(500) { [a, l] } else { [l, a] };
@@ -339,8 +354,9 @@ async fn source_loses_disk(stage: &Stage) {
     stage.read(&[b, n]).await;
 }
 
-/// After the finish, the leaver loses its disk. It restarts while etcd's watches lag, and reaches
-/// only `b`, which does not know of the freeze. These two nodes must not count as a majority.
+/// After node `n` has replaced `l`, `l` loses its disk. It restarts while etcd's watches lag, and
+/// reaches only the replica `b`, which believes that `l` still serves the shards. These two nodes
+/// must not count as a majority.
 async fn leaver_loses_disk(stage: &Stage) {
     let [a, b, l, n] = stage.nodes();
     stage.replace_until(Step::Freeze).await;
@@ -354,7 +370,8 @@ async fn leaver_loses_disk(stage: &Stage) {
     stage.write_and_read_everywhere().await;
 }
 
-/// The joiner loses its disk while its finish is on the way to etcd.
+/// Node `n` is replacing `l` and has copied all samples. It loses its disk while its transaction
+/// that completes the move is on the way to etcd.
 async fn joiner_loses_disk(stage: &Stage) {
     let [_, b, l, n] = stage.nodes();
     stage.replace_until(Step::Freeze).await;
@@ -369,7 +386,8 @@ async fn joiner_loses_disk(stage: &Stage) {
     stage.read(&[b, n]).await;
 }
 
-/// The joiner's commit log cannot sync the samples of the last round, and then its power fails.
+/// Node `n` is replacing `l`. Its commit log cannot sync the last samples that it copies, and then
+/// its power fails.
 async fn joiner_loses_power(stage: &Stage) {
     let [a, b, l, n] = stage.nodes();
     stage.replace_until(Step::Freeze).await;
@@ -387,8 +405,8 @@ async fn joiner_loses_power(stage: &Stage) {
     stage.read(&[b, n]).await;
 }
 
-/// The joiner's series limit is lower than the number of series in its shards. The move must ignore
-/// the limit.
+/// A node that replaces another has a series limit below the number of series in its new shards.
+/// The move must ignore the limit.
 async fn joiner_at_limit(stage: &Stage) {
     let n = &stage.joiner;
     let restart = async |series_max| {
@@ -402,8 +420,8 @@ async fn joiner_at_limit(stage: &Stage) {
     stage.send(stage.replacement()).await;
     stage.wait(500).await;
 
-    // The limit counts only series in memory, and flushed samples move as files. So the leaver gets
-    // new samples, which it has not flushed.
+    // The limit counts only series in memory, and flushed samples move as files. So this writes new
+    // samples, which the node being replaced has not flushed yet.
     stage.write(&[&stage.leaver]).await;
     stage.release_for(2 * LINKED_MS).await;
     stage.read(&[n]).await;

@@ -143,8 +143,8 @@ pub(super) async fn play(sim: &Rc<Simulation>) {
     }
 }
 
-/// The targets go down for two intervals. `up` must be 1 soon after they are back, even for the
-/// targets whose owning node is cut off from them.
+/// The targets go down for two scrape intervals. `up` must be 1 soon after they are back, even for
+/// the targets that are assigned to a node which cannot reach them.
 async fn check_short_outage(sim: &Simulation, exporters: &Exporters) {
     let cuts = Cuts::between(&sim.world, &[any_member(sim).id], &[HostId::FIRST]);
     wait_intervals(3).await;

@@ -36,13 +36,14 @@ const OLD_MS: i64 = EPOCH_MS - 3 * 3_600_000;
 
 type Samples = BTreeMap<SampleKey, u64>;
 
-/// The series of the writer at `node`. Other writers may overwrite their samples.
+/// The ids of the series of the client that writes through `node`. Other clients may overwrite the
+/// samples of these series.
 pub(super) fn series_of(node: &Machine) -> RangeInclusive<u32> {
     let first = u32::from(node.id.0) << 16;
     first..=first + SERIES as u32 - 1
 }
 
-/// Writes at one node until the faults end.
+/// Sends random writes through `node` until the run stops injecting faults.
 pub(super) async fn write(sim: Rc<Simulation>, node: Rc<Machine>) {
     let mut client = node.client();
     let mut first = 0;
@@ -66,9 +67,9 @@ pub(super) async fn write(sim: Rc<Simulation>, node: Rc<Machine>) {
     }
 }
 
-/// Writes samples into past blocks, so that the run has blocks to merge and to move as files. Runs
-/// that downsample get none: their windows last seconds, and a joining node would recompute all
-/// windows of the hours since.
+/// Writes samples into past blocks, so that the run has blocks to compact, and block files for
+/// shard moves to copy. Runs that downsample get none: their downsampling intervals last seconds,
+/// and a node that joins the cluster would recompute every interval since those samples.
 pub(super) async fn write_history(sim: &Simulation) {
     if sim.plan.accepts_old_samples() && !sim.plan.has_windows {
         for ms in [OLDEST_MS, OLDER_MS, OLD_MS] {
@@ -87,7 +88,7 @@ pub(super) async fn check_history(sim: &Simulation) {
     }
 }
 
-/// Writes one sample of every series of the writer at `node`.
+/// Writes one sample at the time `ms` to every series of the client that writes through `node`.
 pub(super) async fn write_all_series(
     sim: &Simulation,
     node: &Machine,
@@ -126,7 +127,8 @@ fn corrections(sim: &Simulation) -> Samples {
     (0..=sim.below(4)).map(|_| (key(), any_value(sim))).collect()
 }
 
-/// Sends samples by remote write or as an import, and records the outcome in the ledger.
+/// Sends samples by remote write or as an import, and records the outcome in the ledger, the
+/// history of writes against which reads are validated.
 pub(super) async fn send(
     sim: &Simulation,
     node: &Machine,
@@ -159,7 +161,8 @@ fn json_lines(samples: &Samples) -> String {
     samples.iter().map(line).collect()
 }
 
-/// Sends the remote write `body` that has `samples`, and records the outcome in `ledger`.
+/// Sends the remote write `body` that has `samples`, and records the outcome in `ledger`, the
+/// history of writes against which reads are validated.
 pub(super) async fn send_body(
     sim: &Simulation,
     ledger: &RefCell<Ledger>,
@@ -171,7 +174,8 @@ pub(super) async fn send_body(
     record(sim, ledger, node, samples, client.write(&[], body)).await
 }
 
-/// Runs a `request` that writes `samples`, and records the outcome in `ledger`.
+/// Runs a `request` that writes `samples`, and records the outcome in `ledger`, the history of
+/// writes against which reads are validated.
 async fn record(
     sim: &Simulation,
     ledger: &RefCell<Ledger>,
@@ -200,7 +204,7 @@ async fn record(
     done
 }
 
-/// Deletes samples and cleans tombstones until the faults end.
+/// Deletes samples and cleans tombstones until the run stops injecting faults.
 pub(super) async fn delete(sim: Rc<Simulation>) {
     while sim.plan.has_deletions && !sim.is_calm.get() {
         sim.pause(100, 3000).await;
@@ -234,15 +238,15 @@ async fn delete_some(sim: &Simulation, node: &Machine) {
     send_deletion(sim, &sim.ledger, node, &query, range).await;
 }
 
-/// Deletes all samples of one writer through `node`.
+/// Sends `node` a deletion of all series of the client that writes through the machine `writer`.
 pub(super) async fn delete_all_series(sim: &Simulation, node: &Machine, writer: &Machine) {
     let range = SampleRange::all_of(series_of(writer));
     let query = format!("match[]=simulated{{writer=\"{}\"}}", writer.id.0);
     send_deletion(sim, &sim.ledger, node, &query, range).await;
 }
 
-/// Sends the deletion `query`, which covers `range`, and records it in `ledger`. Returns whether
-/// the deletion was acknowledged.
+/// Sends the deletion `query`, which covers `range`, and records it in `ledger`, the history of
+/// changes against which reads are validated. Returns whether the deletion was acknowledged.
 pub(super) async fn send_deletion(
     sim: &Simulation,
     ledger: &RefCell<Ledger>,

@@ -83,8 +83,8 @@ impl Race {
         Self::RemovalOfStubs,
     ];
 
-    /// The number of nodes, the number of nodes in the first placement (0 for standalone nodes),
-    /// and the replication factor.
+    /// The cluster that this script needs: the number of nodes, how many of them own shards at the
+    /// start (0 for standalone nodes), and the replication factor.
     pub(in crate::cluster) const fn cluster(self) -> (u8, u8, u8) {
         match self {
             Self::ObjectBeforeDeletion => (3, 3, 3),
@@ -124,8 +124,9 @@ impl Race {
         let mark = mark_key(object);
         let is_gone = |key: &str| !server.storage.borrow().stored.contains_key(key);
 
-        // Keeps the adopter from reading any other object. Otherwise it could hide a stub of the
-        // deleted object by adopting the object's successor.
+        // The adopter is the replica that uses another replica's upload instead of making its own.
+        // This keeps it from reading any other object. Otherwise it could switch to the object that
+        // replaces the deleted one, which would hide that it referred to a deleted object.
         let own = key.clone();
         let _reading = server.hold(move |request| {
             let is_other = request.key.contains("/objects/") && request.key != own;
@@ -138,8 +139,8 @@ impl Race {
             _ => Some(hold_one(sim, "DELETE", &key)),
         };
         database.write(500).await;
-        // If both replicas have uploaded the period, the object may have been collected before the
-        // server began to hold the collector's request.
+        // If both replicas have uploaded the same time range, garbage collection may have deleted
+        // the object before the server began to hold back its request.
         wait("the object is not collected", || {
             let is_held = collecting.as_ref().is_some_and(|gate| gate.caught.get().is_some());
             is_held || is_gone(&key) && is_gone(&mark)
@@ -188,8 +189,10 @@ async fn pause(sim: &Simulation, ms: u64) {
     disks::check(sim);
 }
 
-/// Lets one replica upload an object, and holds back the other replica's claim of that object.
-/// Returns the gate that holds the claim, the adopting replica, and the object.
+/// Lets one replica upload an object, which the other replica then adopts instead of uploading its
+/// own copy. Holds back the adopter's write of its claim, the list in the bucket of the objects
+/// that it needs. Returns the gate that holds that write until it is dropped, the adopter, and the
+/// object.
 async fn hold_adopters_claim(
     sim: &Rc<Simulation>,
     database: &mut Database<'_>,
@@ -217,7 +220,8 @@ async fn hold_adopters_claim(
     (claiming, adopter, object)
 }
 
-/// Writes old samples, and waits until every replica has the stub of an uploaded object.
+/// Writes old samples, and waits until they are in the bucket, so that every replica has a stub:
+/// the local file that stands in for an uploaded object.
 pub(super) async fn upload(sim: &Simulation, database: &mut Database<'_>) {
     let nodes = database.members();
     let has_stub = |node: &Rc<Machine>| !disks::objects(sim, node).is_empty();
@@ -225,8 +229,9 @@ pub(super) async fn upload(sim: &Simulation, database: &mut Database<'_>) {
     wait("a replica has no stub", || nodes.iter().all(has_stub)).await;
 }
 
-/// Cleans tombstones while another replica has yet to rewrite the object. Until that rewrite only
-/// the tombstone hides the object's deleted samples, so cleaning must not bring them back.
+/// Deletes uploaded samples, and has a replica clean its tombstones while another replica has yet
+/// to rewrite the object in the bucket without these samples. Until that rewrite only the tombstone
+/// hides the object's deleted samples, so cleaning must not bring them back.
 async fn clean_early(sim: &Simulation, database: &mut Database<'_>) {
     upload(sim, database).await;
     pause(sim, 500).await;
@@ -238,8 +243,9 @@ async fn clean_early(sim: &Simulation, database: &mut Database<'_>) {
     }
 }
 
-/// Rewrites an object after a move. If the new object has only some of the old object's shards, a
-/// replica must keep its stub of the old object for its remaining shards.
+/// Adds a node, so that shards move, and then makes the replicas rewrite an uploaded object. If the
+/// new object has only some of the old object's shards, a replica must keep its stub (the local
+/// file that stands in for an object) of the old object for its remaining shards.
 async fn rewrite_after_move(sim: &Simulation, database: &mut Database<'_>) {
     upload(sim, database).await;
     let operation = Operation::Add(sim.spares().pop().expect("one node is left"));
@@ -261,10 +267,10 @@ async fn rewrite_after_move(sim: &Simulation, database: &mut Database<'_>) {
     }
 }
 
-/// One replica misses a deletion, and the other replicas rewrite the object without the deleted
-/// samples. The first replica must keep the old object until it has received the deletion.
-/// Otherwise, if the deletion were lost with the others' disks, samples would be missing that no
-/// recorded deletion explains.
+/// One replica misses a deletion, and the other replicas rewrite the object in the bucket without
+/// the deleted samples. The first replica must keep the old object until it has received the
+/// deletion. Otherwise, if the deletion were lost with the others' disks, samples would be missing
+/// that no recorded deletion explains.
 async fn miss_deletion(sim: &Simulation, database: &mut Database<'_>) {
     let nodes = sim.shuffle(database.members());
     let (behind, others) = nodes.split_first().expect("there are replicas");

@@ -18,8 +18,9 @@ const RUN: Duration = Duration::from_secs(14);
 const DAY: Duration = Duration::from_secs(33);
 const RUNS: u32 = 6;
 
-/// Restarts a node again and again. The claim from each start must be kept for a day of total
-/// uptime, summed over the restarts, and must then be deleted.
+/// Restarts a node again and again. After each start the node writes a claim, a file in the bucket
+/// that lists the objects which it needs. The claim must be kept for [`DAY`] of uptime, summed over
+/// the restarts, and must then be deleted.
 pub(super) async fn restart_often(sim: &Simulation, database: &mut Database<'_>) {
     upload_and_trim(sim, database).await;
     let node = database.any_member();
@@ -52,8 +53,9 @@ async fn restart(sim: &Simulation, node: &Rc<Machine>) {
     soon("a node is not ready", async || node.ready().await).await;
 }
 
-/// Creates and removes snapshots while the node renews its claim. A snapshot's directory is renamed
-/// when it is finished and when it is removed, which must not make a renewal fail.
+/// Creates and removes snapshots while the node rewrites its claim, the file in the bucket that
+/// lists the objects which the node and its snapshots need. A snapshot's directory is renamed when
+/// it is finished and when it is removed, which must not make that rewrite fail.
 pub(super) async fn snapshot_often(sim: &Simulation, database: &mut Database<'_>) {
     upload_and_trim(sim, database).await;
     let node = database.any_member();

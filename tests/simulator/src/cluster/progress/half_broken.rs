@@ -12,7 +12,7 @@ use m3_io::time;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The node that fails, and the others.
+/// Picks a random node for the script to break. Returns that node and the other nodes.
 fn choose(load: &Load) -> (Rc<Machine>, Vec<Rc<Machine>>) {
     let mut healthy = load.sim.shuffled();
     let broken = healthy.remove(0);
@@ -90,8 +90,8 @@ pub(super) async fn cannot_call_out(load: &Load) {
     let outcome = load.divided_query(&healthy[0]).await;
     assert!(outcome.is_served_within(SECOND / 10), "the first query: {outcome:?}");
 
-    // The other owners of StatsD metrics must not wait longer for this node than they would for a
-    // node that does not respond at all.
+    // Several nodes aggregate each StatsD metric. The healthy ones must not wait longer for the
+    // broken node than they would for a node that does not respond at all.
     use_all(load, &healthy, 2).await;
     within(10 * SECOND, "StatsD totals lag", async || statsd::check_exact(sim).await).await;
     expect_unharmed(load, &healthy, 6, &format!("node {broken:?} does not reach")).await;
@@ -130,9 +130,9 @@ pub(super) async fn slow_network(load: &Load) {
     network::end_latency(sim);
 }
 
-/// Like [`choose`], but waits for a node that reads from the bucket during a
-/// [`Load::divided_query`], and chooses that node. With few shards, some nodes take no part in such
-/// a query.
+/// Picks a node for the script to break, and returns it and the other nodes. Waits for a node that
+/// reads from the bucket during a query that is divided among the nodes, and picks that one. With
+/// few shards, some nodes take no part in such a query.
 async fn choose_cold_reader(load: &Load) -> (Rc<Machine>, Vec<Rc<Machine>>) {
     let mut healthy = load.sim.shuffled();
     let find = async || {
@@ -190,8 +190,8 @@ pub(super) async fn check_problem(
     if problems.contains(text) == is_wanted { Ok(()) } else { Err(problems) }
 }
 
-/// The leader of a rule group cannot reach the first of two Alertmanagers. The model of the first
-/// Alertmanager fails the run if an alert expires there.
+/// The node that evaluates a rule group cannot reach the first of two Alertmanagers. The simulated
+/// first Alertmanager fails the run if an alert expires there.
 pub(super) async fn cannot_reach_alertmanager(load: &Load) {
     let sim = &load.sim;
     let (_, broken, healthy) = any_leader(sim).await;
@@ -228,7 +228,7 @@ pub(super) async fn cannot_reach_target(load: &Load) {
     assert_eq!(check_problem(&healthy[0], "sites", &problem, true).await, Ok(()));
 
     // Now the node cannot reach a majority of the replicas either. That must not be reported as a
-    // failure of the forwarding target.
+    // failure of the data center to which the node forwards samples.
     healthy.iter().for_each(|node| sim.world.refuse(broken.id, node.id));
     use_all(load, &healthy, 10).await;
     within(20 * SECOND, "forwarding has stopped", is_forwarded).await;

@@ -40,7 +40,8 @@ fn targets(hosts: &[&str]) -> String {
     json!([{ "targets": addresses }]).to_string()
 }
 
-/// Starts the name server and the targets, and gives each machine its files and a host name.
+/// Starts the name server and the scrape targets. Gives each machine a host name, a `resolv.conf`,
+/// a token file, and the files that list the targets.
 pub(in crate::cluster) async fn install(sim: &Simulation) {
     let server = sim.name_server.get_or_init(|| NameServer::start(&sim.world, HostId::FIRST));
     serve_names(sim, server);
@@ -105,8 +106,9 @@ async fn check_targets(node: &Machine, count: usize, seconds: u32) -> Result<(),
     if healthy.parse() == Ok(count) { Ok(()) } else { Err(format!("{healthy} targets are up")) }
 }
 
-/// Calls `inject`, and then writes and reads through `nodes` for `seconds`. Queries may take at
-/// most twice as long as before, and scrapes, rules and snapshots must still work.
+/// Calls `inject` to start a fault, and then writes and reads through `nodes` for `seconds`.
+/// Queries may take at most twice as long as before, and scrapes, rules and snapshots must still
+/// work.
 async fn expect_unharmed(load: &Load, nodes: &[Rc<Machine>], seconds: u32, inject: impl FnOnce()) {
     let before = use_all(load, nodes, 4).await;
     inject();
@@ -177,8 +179,8 @@ pub(super) async fn hanging_mount(load: &Load) {
     remove_targets(sim).await;
 }
 
-/// Removes the targets and deletes their series. The checks at the end of a run count all stored
-/// samples, and expect only those that the clients wrote.
+/// Removes the scrape targets and deletes their series. The checks at the end of a run count all
+/// stored samples, and expect only those that the clients wrote.
 async fn remove_targets(sim: &Simulation) {
     for node in &sim.machines {
         for job in 0..JOBS {

@@ -31,7 +31,7 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// Writes the series that the queries count.
+    /// Creates the load generator, and writes the series that its queries count.
     pub(super) async fn prepare(sim: &Rc<Simulation>) -> Self {
         let load = Self { sim: Rc::clone(sim), divided_count: Cell::new(0) };
         for node in &sim.machines {
@@ -41,7 +41,7 @@ impl Load {
         load
     }
 
-    /// Sets how long a core takes to read a series.
+    /// Sets how much simulated time a node's core takes to read one series.
     pub(super) fn set_cost_ms(&self, ms: u64) {
         self.sim.world.set_cost("fetch", Duration::from_millis(ms));
     }
@@ -52,7 +52,8 @@ impl Load {
         assert_eq!(written, Ok(()), "a write fails");
     }
 
-    /// Fails the run unless all rules were evaluated in the last seconds, without an error.
+    /// Fails the run unless all recording and alerting rules were evaluated in the last seconds,
+    /// without an error.
     pub(super) async fn check_rules(&self, node: &Machine) {
         if !self.sim.plan.has_ruler {
             return;
@@ -61,8 +62,8 @@ impl Load {
         assert!(turns.is_ok(), "rules do not go on: {turns:?}");
     }
 
-    /// Sends a query that adds up `selectors` counts of all series, so that its cost grows with
-    /// `selectors`. A result with a warning is a failure.
+    /// Sends a query that counts all series `selectors` times and adds up the counts, so that its
+    /// cost grows with `selectors`. A result with a warning is a failure.
     pub(super) fn query(
         &self,
         node: &Machine,
@@ -125,7 +126,8 @@ impl Load {
         nodes.map(|node| spawn_join(self.query(node, selectors))).collect()
     }
 
-    /// Sends queries to all nodes in turn, whether or not earlier ones have ended.
+    /// Sends `per_second` queries a second for `seconds`, to the nodes in round-robin order,
+    /// without waiting for responses.
     pub(super) async fn send_at(&self, per_second: f64, seconds: u32) -> Vec<JoinHandle<Outcome>> {
         let count = (per_second * f64::from(seconds)) as usize;
         let mut sent = Vec::new();

@@ -29,8 +29,8 @@ const SERIES_BYTES: u64 = 2 * LABEL_BYTES as u64 + 300;
 const SERIES_AT_ONCE: u64 = 50;
 const REQUESTS: u64 = 70;
 
-/// Sets the memory limit. It also sets the eviction threshold to that of a real node, so that only
-/// memory pressure evicts the few series of this script.
+/// Sets the memory limit. It also raises the number of unused series at which the node evicts them
+/// to that of a real node, so that only memory pressure evicts the few series of this script.
 pub(in crate::cluster) const fn limit_memory(settings: &mut Settings) {
     settings.memory_limit = LIMIT;
     settings.flush.unused_series_min = 10_000;
@@ -58,8 +58,8 @@ impl Meter for Hosts {
 }
 
 impl Hosts {
-    /// Keeps the modeled memory of `nodes` up to date, and fails the run if a node exceeds
-    /// [`LIMIT`] by more than 5%.
+    /// Keeps computing the simulated memory use of each of `nodes` from its number of series, and
+    /// fails the run if a node exceeds [`LIMIT`] by more than 5%.
     async fn follow(&self, nodes: &[Rc<Machine>]) -> Infallible {
         loop {
             for node in nodes {
@@ -88,7 +88,8 @@ pub(super) async fn play(load: &Load) {
     }
     assert!(reclaims > 0, "the burst has reached no limit");
 
-    // Ends the burst and deletes its series, which the checks at the end of the run do not expect.
+    // Ends the simulated memory shortage, and deletes the series of the metric `burst`, which the
+    // checks at the end of the run do not expect.
     hosts.0.borrow_mut().clear();
     let delete = "/api/v1/admin/tsdb/delete_series?match[]=burst";
     until("the burst is not deleted", async || sim.any_node().send("POST", delete, &[], b"").await)

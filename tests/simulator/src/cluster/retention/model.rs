@@ -51,9 +51,10 @@ pub(super) fn choose_rules(sim: &Simulation) -> Vec<Rule> {
     selectors.into_iter().map(rule).collect()
 }
 
-/// Returns `rules` with the shortest retention raised to the next longer one. In a bucket, a series
-/// is freed only when its whole period has expired. The cutoff of the shortest retention lies
-/// within a period, whose hidden samples would therefore never be freed.
+/// Returns `rules` with the shortest retention raised to the next longer one. An object in the
+/// bucket covers several blocks, and a series is removed from it only when that whole time range
+/// has expired. The cutoff of the shortest retention lies within such a range, whose expired
+/// samples would therefore never be removed.
 pub(super) fn freeing_periods(rules: &[Rule]) -> Vec<Rule> {
     rules.iter().map(|rule| Rule { hours: rule.hours.max(KEEP_HOURS[1]), ..*rule }).collect()
 }
@@ -106,14 +107,16 @@ impl Model {
         rule_of(&self.rules, series).is_some_and(|rule| rule.downsamples)
     }
 
-    /// Records that some nodes may follow `rules` from now on.
+    /// Records that some nodes may apply the retention `rules` from now on, and so may hide the
+    /// samples that have expired under these rules.
     pub(super) fn begin_change(&mut self, rules: &[Rule]) {
         for key in all_keys().filter(|key| hides(rules, *key)) {
             self.hidden_since_ms.entry(key).or_insert_with(now_ms);
         }
     }
 
-    /// Records that all nodes follow `rules`.
+    /// Records that all nodes apply the retention `rules`, so that no other rules hide samples any
+    /// more.
     pub(super) fn end_change(&mut self, rules: Vec<Rule>) {
         self.advance();
         self.hidden_since_ms.retain(|key, _| hides(&rules, *key));
@@ -121,7 +124,7 @@ impl Model {
     }
 
     /// Records that a sample was written. It must be readable, even if an earlier sample with the
-    /// same series and timestamp was hidden or freed.
+    /// same series and timestamp was hidden by a retention rule or removed from disk.
     pub(super) fn note_written(&mut self, key: SampleKey) {
         self.may_be_freed.remove(&key);
         self.may_be_lost.remove(&key);
@@ -138,8 +141,9 @@ impl Model {
         }
     }
 
-    /// Validates the results of two reads: `raw` has read only the raw samples, and `all` has also
-    /// read the downsampled values.
+    /// Validates the results of two reads against the retention rules and `ledger`, the record of
+    /// all writes. `raw` has read only the raw samples, and `all` has also read the downsampled
+    /// values.
     pub(super) fn validate(&mut self, sim: &Simulation, ledger: &Ledger, raw: &Found, all: &Found) {
         self.advance();
         assert!(raw.keys().all(|key| all_keys().any(|known| known == *key)), "{raw:?}");
@@ -153,7 +157,7 @@ impl Model {
             if !hides(&self.rules, key) {
                 if is_stored && self.may_be_freed.contains(&key) {
                     // A restored backup may bring back an overwritten value, after the other
-                    // replicas have freed the newer value.
+                    // replicas have removed the newer value from disk as expired.
                     allowed = ledger.allowed(key, AckCount::BEGINNING);
                 }
                 assert!(found.iter().all(|one| allowed.contains(one)), "wrong sample: {context}");

@@ -15,7 +15,8 @@ fn address() -> SocketAddr {
     SocketAddr::new(HostId::FIRST.ip(), 9100)
 }
 
-/// A scrape job with both replicas, `a` and `b`, of each target.
+/// A scrape job that has two instances of each simulated application, with the labels `replica="a"`
+/// and `replica="b"`.
 pub(super) fn job() -> Value {
     let group = |number: usize| {
         let labels = json!({

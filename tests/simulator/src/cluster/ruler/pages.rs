@@ -58,7 +58,7 @@ fn rules(are_inputs_scraped: bool) -> Vec<Value> {
     ]
 }
 
-/// Adds the settings of these runs to a node's configuration file.
+/// Adds the settings of the runs that check alert notifications to a node's configuration file.
 pub(in crate::cluster) fn configure(file: &mut Value, are_inputs_scraped: bool) {
     let offset_ms = query_offset_ms(are_inputs_scraped);
     file["coordinator"]["lookbackDuration"] = json!(format!("{LOOKBACK_MS}ms"));
@@ -238,7 +238,8 @@ impl Run<'_> {
         }
     }
 
-    /// Replaces a group, perhaps with another interval, or deletes it if it has no rules.
+    /// Sends the cluster the current rules of the rule group `group`, with a random evaluation
+    /// interval. Deletes the group instead if it has no rules.
     async fn store(&self, group: u64) {
         let placed = rules(self.are_inputs_scraped).into_iter().zip(self.places.borrow().clone());
         let rules = Vec::from_iter(placed.filter_map(|(rule, of)| (of == group).then_some(rule)));
@@ -252,8 +253,8 @@ impl Run<'_> {
         .await;
     }
 
-    /// Waits until all rules have been evaluated with the current values of `level`, and the pager
-    /// has all notifications.
+    /// Waits until all rules have been evaluated with the current values of their input metric
+    /// `level`, and the simulated Alertmanager has sent all expected notifications.
     async fn settle(&self) {
         let after_ms = now_ms() + query_offset_ms(self.are_inputs_scraped) + 2_000;
         let is_current = |rule: &&Value| {
@@ -280,8 +281,8 @@ impl Run<'_> {
         }
     }
 
-    /// Fails the run if the pager has received too many notifications. Returns an error while some
-    /// are still missing.
+    /// Fails the run if an alert has had more notifications than its condition has had changes.
+    /// Returns an error while some are still missing.
     fn compare(&self) -> Result<(), String> {
         let alertmanager = &self.sim.ruler.alertmanager;
         alertmanager.check_ended(self.sim, "expires");
@@ -289,8 +290,8 @@ impl Run<'_> {
 
         let mut complete = 0;
         for (Output { name, shift_s, .. }, got) in received.iter() {
-            // This alert is expected in a cluster, where a node without a quorum reports with it
-            // that its rules fail.
+            // In a cluster, a node without a quorum sends the alert `FAILING` to report that its
+            // rules fail, so that alert is expected.
             if name == FAILING && !self.sim.plan.is_standalone() {
                 continue;
             }
