@@ -128,7 +128,8 @@ pub struct Sources {
 }
 
 impl Sources {
-    /// Whether the command works without the value of `key` in a file.
+    /// Whether the running command can do without the value that a configuration file gives for
+    /// `key`: the command does not use that setting, or a flag overrides it.
     fn is_optional(&self, key: &str) -> bool {
         let setting = Setting::of_key(key).or(Setting::of_key(&format!("coordinator.{key}")));
         let (Some(setting), Some(needed)) = (setting, self.needed) else { return false };
@@ -547,7 +548,8 @@ impl Config {
         read_file: &impl Fn(&Path) -> io::Result<String>,
     ) -> Result<Self, ConfigError> {
         let mut config = Self { files: sources.files.clone(), ..Self::default() };
-        // Empty until a file sets it, because M3's long form alone implies a cluster.
+        // The kind of cluster discovery starts empty instead of at its default. An M3 file may
+        // configure etcd without naming a kind, and that alone can imply a cluster.
         config.discovery.kind.clear();
 
         for (setting, value) in &sources.retention_flags {
@@ -617,8 +619,9 @@ impl Config {
         Ok(config)
     }
 
-    /// Removes each listener whose address the API already listens on. Fails if `/metrics` has such
-    /// an address.
+    /// Removes duplicates among the HTTP API's listen addresses, and the listeners for other sites
+    /// and for OTLP if the API already listens on their address. Fails if the separate listener for
+    /// `/metrics` has one of the API's addresses.
     fn merge_listeners(&mut self) -> Result<(), ConfigError> {
         // If listen addresses overlap, the one given last wins, as for any repeated flag.
         let mut api = vec![self.http_listen];
@@ -688,10 +691,11 @@ impl Config {
             .filter(move |(name, value)| adds && !name.is_empty() && !value.is_empty())
     }
 
-    /// Rejects settings that a cluster cannot use.
+    /// Rejects the settings that only a standalone node can use. Call it for a node of a cluster.
     fn check_for_cluster(&self) -> Result<(), ConfigError> {
         if !self.retention.is_zero() {
-            // Replicas with different values would return different results.
+            // Retention is not set per node, since replicas with different retentions would return
+            // different results.
             return Err(ConfigError::RetentionInCluster);
         }
         if self.retention_size.is_some() {
@@ -703,7 +707,8 @@ impl Config {
         Ok(())
     }
 
-    /// Resolves the node's ID by `db.hostID.resolver`.
+    /// Sets the node's ID from the source that `db.hostID.resolver` names: an environment variable,
+    /// the host name, a file, or the configuration itself.
     fn resolve_host(
         &mut self,
         env: &impl Fn(&str) -> Option<String>,

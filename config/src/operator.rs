@@ -125,7 +125,8 @@ impl Config {
 }
 
 impl OperatorConfig {
-    /// Parses the text of the file. An invalid job keeps the version that it has in `before`.
+    /// Parses `text`, the configuration file that the Prometheus operator has generated. An invalid
+    /// scrape job keeps its version from `before`, the result of the previous parse.
     pub fn parse(
         &self,
         text: &str,
@@ -192,7 +193,8 @@ impl OperatorConfig {
 }
 
 impl Output {
-    /// A line that lists the keys which have no effect, if there are any.
+    /// A log line that lists the keys of the Prometheus operator's file that the node ignores, if
+    /// there are any.
     #[must_use]
     pub fn ignored_keys_line(&self) -> Option<String> {
         crate::list_keys("the node ignores these keys of the operator's file", &self.ignored_keys)
@@ -209,8 +211,9 @@ impl Output {
         Ok(())
     }
 
-    /// Reads the external labels. The administrator writes them, not the teams, so `$(NAME)` is
-    /// replaced with the node's environment variable, as in a Prometheus pod.
+    /// Reads the external labels of the Prometheus operator's file. They come from the cluster's
+    /// administrator and are trusted, so `$(NAME)` is replaced with the node's environment
+    /// variable, as in a Prometheus pod.
     fn read_external_labels(
         &mut self,
         globals: &[Fields<'_>],
@@ -222,7 +225,7 @@ impl Output {
 
         for (name, value) in read_labels("global.external_labels", labels)? {
             // A label with the pod's name or number is left out. It would differ between nodes, so
-            // an alert would change its identity when its group moves.
+            // an alert would change its labels when its rule group moves to another node.
             if OF_POD.contains(&value.as_str()) {
                 continue;
             }
@@ -253,8 +256,8 @@ impl Output {
         let Some(alerting) = file.map("alerting")? else { return Ok(()) };
         let common = read_list(alerting.list("alert_relabel_configs")?)?;
 
-        // Entries have no names. So an invalid entry can keep its previous version only if the list
-        // has kept its length, and is matched by position.
+        // Alertmanager entries have no names. So an invalid entry can keep its previous version
+        // only if the list has kept its length, and is matched by position.
         let items = alerting.list("alertmanagers")?;
         let is_aligned = before.has_all_alertmanagers && before.alertmanagers.len() == items.len();
 
@@ -309,11 +312,11 @@ impl Output {
     }
 }
 
-/// Parses the file, and also returns its jobs one by one.
+/// Parses the Prometheus operator's file, and also returns its scrape jobs one by one.
 ///
-/// One object can make the whole file invalid YAML, for example with a password that is not UTF-8.
-/// The text is then split into jobs, each of which the operator begins with a dash in the first
-/// column, and each job is parsed separately.
+/// One Kubernetes object can make the whole file invalid YAML, for example with a password that is
+/// not UTF-8. The text is then split into jobs, each of which the operator begins with a dash in
+/// the first column, and each job is parsed separately.
 fn parse_yaml(path: &Path, text: &str) -> Result<(Tree, Vec<JobItem>), ConfigError> {
     let mut texts: Vec<String> = Vec::new();
     let tree = yaml::parse_any_length(path, text).or_else(|_| {

@@ -59,13 +59,15 @@ impl Default for OtlpConfig {
 }
 
 impl OtlpConfig {
-    /// Rejects a list of attributes that would have no effect.
+    /// Rejects a list of resource attributes that would have no effect: attributes to promote to
+    /// labels if all are promoted anyway, or attributes to ignore if not all are promoted.
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         let unused = if self.promotes_all { &self.promoted } else { &self.ignored };
         if unused.is_empty() { Ok(()) } else { Err(ConfigError::OtlpPromotion) }
     }
 
-    /// The options of the decoder, without start timestamps.
+    /// The options for decoding OTLP requests. They tell the decoder not to keep the start
+    /// timestamps of data points.
     #[must_use]
     pub fn options(&self) -> Options {
         let names = |list| HaConfig::names(list).map(str::to_owned).collect();

@@ -181,9 +181,9 @@ pub(super) fn duration(fields: &Fields<'_>, key: &str) -> Result<Option<Duration
     Ok(ms.filter(|ms| *ms > 0).map(|ms| Duration::from_millis(ms.unsigned_abs())))
 }
 
-/// Parses a limit on disk space in Prometheus' format. A tiny value has a unit and so is intended;
-/// it is raised to the node's minimum. That changes nothing in practice, since no node fits into
-/// the minimum either.
+/// Parses a limit on disk space in Prometheus' format. A nonzero value below the node's minimum is
+/// raised to it, not rejected: the value has a unit, so it is no accident. Raising it changes
+/// nothing in practice, since even the minimum is less than any node needs.
 pub(super) fn read_retention_size(text: &str) -> Option<u64> {
     read_size(text).map(|bytes| if bytes == 0 { 0 } else { bytes.max(RETENTION_BYTES_MIN) })
 }

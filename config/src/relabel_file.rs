@@ -47,7 +47,7 @@ pub enum RelabelingChange {
 }
 
 impl LoadedRules {
-    /// Reads the file before the cores start.
+    /// Reads the file of relabeling rules at startup, before the worker threads run. Blocks.
     pub fn open(path: &Path) -> Result<Self, RelabelFileError> {
         let bytes = blocking::read_file(path, FILE_BYTES_MAX as u64)?;
         Self::parse(path, &bytes, &Rules::default())

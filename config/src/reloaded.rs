@@ -31,7 +31,8 @@ impl Reloaded {
             schema::apply(&mut config, &tree)?;
             trees.push(tree);
         }
-        // The Alertmanagers are only validated. A mistake in them would prevent the next start.
+        // The Alertmanager settings are validated but not applied here. A mistake in them would
+        // prevent the node's next start.
         ruler::read_alertmanagers(&trees, &env)?;
 
         let mut others = BTreeMap::new();

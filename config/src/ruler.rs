@@ -61,14 +61,14 @@ impl RulerConfig {
         [&self.rule_files[..], &self.more_files].concat()
     }
 
-    /// The patterns of `--rules`. A missing file is an error for this flag, but not for
-    /// `rule_files`.
+    /// The rule file patterns from the flag `--rules`. A missing file is an error for this flag,
+    /// but not for the key `rule_files`.
     #[must_use]
     pub fn required_files(&self) -> &[PathBuf] {
         &self.more_files
     }
 
-    /// The Alertmanagers of the files and the flags.
+    /// All Alertmanagers: those from the configuration files, and then those from the command line.
     #[must_use]
     pub fn alertmanagers(&self) -> Vec<AlertmanagerConfig> {
         let of_flags = self.more_alertmanagers.iter().map(AlertmanagerConfig::of_url);

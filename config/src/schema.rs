@@ -131,8 +131,8 @@ struct Section {
     prefix: String,
 }
 
-/// Applies our settings that are nested in an ignored key of M3. Returns whether the key contains
-/// nothing else.
+/// Applies m3ring's settings that are nested under `key`, an M3 key that is otherwise ignored.
+/// Returns whether `key` contains such settings and nothing else.
 fn apply_settings_below(config: &mut Config, key: &str, tree: &Tree) -> Result<bool, ConfigError> {
     let mut are_all_ours = !tree.entries().is_empty();
     for entry in tree.entries() {

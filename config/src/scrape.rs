@@ -81,7 +81,8 @@ pub struct Jobs {
 }
 
 impl Jobs {
-    /// Reads the jobs of the parsed files, whose other keys are in `config`.
+    /// Reads the scrape jobs from `trees`, the parsed configuration files. `config` has the other
+    /// settings of those files.
     pub(super) fn read(
         trees: &[Tree],
         config: &Config,
@@ -136,7 +137,8 @@ impl Jobs {
         Ok(Self { all, files, missing_files, unset_variables, is_configured })
     }
 
-    /// The keys of jobs that have no effect, each with the reason.
+    /// Warnings about the scrape jobs: each key that has no effect here, with the reason, and each
+    /// unset environment variable.
     pub fn unfollowed_keys(&self) -> impl Iterator<Item = String> + use<> {
         let has = |key: &str, is_idle: fn(&Json) -> bool| {
             self.all.iter().any(|job| is_idle(&job.document[key]))

@@ -39,7 +39,7 @@ impl Setting {
         SETTINGS.iter().find(|setting| setting.names.contains(&key))
     }
 
-    /// Whether the preferred key begins with one of `prefixes`.
+    /// Whether the setting's main key, as opposed to its aliases, begins with one of `prefixes`.
     pub fn is_under(&self, prefixes: &[&str]) -> bool {
         prefixes.iter().any(|prefix| self.names[0].starts_with(prefix))
     }

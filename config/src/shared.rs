@@ -74,8 +74,8 @@ impl Config {
         });
         let rules = self.role.coordinates().then_some(("relabel.configFile", rules));
 
-        // External labels must be equal too. Otherwise a group's alerts would change their identity
-        // when another node takes over the group.
+        // External labels must be equal on all nodes too. Otherwise a rule group's alerts would
+        // change their labels when another node takes over the group.
         let sends_alerts = self.role.has_shards() && !self.ruler.alertmanagers().is_empty();
         let labels = sends_alerts.then(|| (EXTERNAL_LABELS, json(&self.external_labels)));
 

@@ -153,9 +153,10 @@ impl SitesConfig {
         matches!(filter(&self.write_filter), Filter::LocalOnly | Filter::AllowAll)
     }
 
-    /// Finds forwarding targets whose selector leaves out series that a remote at the same site
-    /// owns. If a writer of those series fails over to this site, its samples are never forwarded,
-    /// and later no query shows them. Returns the subject and the text of each problem.
+    /// Finds selectors that keep series from being forwarded to the site (data center) that owns
+    /// them, meaning that queries read those series only from there. If their writer fails over to
+    /// this site, its samples never reach the owning site, and later no query shows them. Returns
+    /// an identifier and a message for each such problem.
     #[must_use]
     pub fn unforwarded_owned(&self) -> Vec<(String, String)> {
         let mut all = Vec::new();
@@ -183,13 +184,14 @@ impl SitesConfig {
         all
     }
 
-    /// Chooses the proxy of each URL by the environment, as backups do.
+    /// Chooses the HTTP proxy for each URL of another site from the proxy environment variables, as
+    /// backups do.
     pub(super) fn choose_proxies(&mut self, env: m3_s3::Env<'_>) -> Result<(), ConfigError> {
         for remote in &mut self.remotes {
             remote.connection.choose_proxies(remote.urls.iter().chain(&remote.read_url), env)?;
         }
-        // Targets from Prometheus' `remote_write` ignore the proxy variables, as they do in
-        // Prometheus.
+        // Forwarding targets that come from Prometheus' `remote_write` ignore the proxy variables,
+        // as they do in Prometheus.
         let targets = self.forwarding.targets.iter_mut();
         for target in targets.filter(|target| !target.connection.is_of_prometheus) {
             target.connection.choose_proxies(std::iter::once(&target.url), env)?;
@@ -197,8 +199,8 @@ impl SitesConfig {
         Ok(())
     }
 
-    /// Applies the keys that concern all remotes, and replaces zero timeouts and backoffs by their
-    /// defaults.
+    /// Applies the settings that concern all remotes (the other sites that queries read from). Also
+    /// replaces zero timeouts and backoffs of write forwarding by their defaults.
     pub(super) fn apply_defaults(&mut self) {
         self.remotes.splice(..0, self.unnamed.take());
         make_unique(self.remotes.iter_mut().map(|remote| &mut remote.name));
@@ -238,7 +240,7 @@ impl TargetConfig {
         compiled.zip(labels).is_none_or(|(matchers, labels)| matchers.matches(labels.as_bytes()))
     }
 
-    /// Whether its selector includes a series.
+    /// Whether the series with `labels` matches this target's selector, and so is forwarded to it.
     #[must_use]
     pub fn forwards(&self, labels: &Labels) -> bool {
         Matchers::compile(&self.matchers).is_ok_and(|all| all.matches(labels.as_bytes()))
@@ -268,8 +270,9 @@ fn make_unique<'a>(names: impl Iterator<Item = &'a mut String>) {
     }
 }
 
-/// Reads the entries of a list of remotes or targets. `read` gets each entry, and the entries that
-/// were read before it. An invalid entry that has only M3's keys is left out with a warning.
+/// Reads a list of remote sites or forwarding targets. `read` gets each entry, and the entries that
+/// were read before it. An invalid entry that uses only keys which M3 also has is left out with a
+/// warning; any other invalid entry is an error.
 fn read_entries<T>(
     (key, tree): (&str, &Tree),
     (keys_of_m3, own_keys): (&[&'static str], &[&'static str]),
@@ -361,7 +364,8 @@ fn error_behavior(fields: &Fields<'_>) -> Result<Option<ErrorBehavior>, ConfigEr
 fn read_remote(fields: &Fields<'_>, before: &[RemoteConfig]) -> Result<RemoteConfig, ConfigError> {
     const ADDRESSES: &str = "remoteListenAddresses";
     let url = fields.url("url")?;
-    // M3's default is warn, and its files must mean the same here.
+    // An entry without `url` is in M3's format. Its `errorBehavior` defaults to `warn` as in M3, so
+    // that M3's files mean the same here.
     let default = if url.is_some() { ErrorBehavior::Fail } else { ErrorBehavior::Warn };
     let mut urls = Vec::from_iter(url);
     for item in fields.list(ADDRESSES)? {
@@ -437,8 +441,9 @@ pub(super) fn read_targets(config: &mut Config, key: &str, tree: &Tree) -> Resul
     let warnings = &mut config.unsupported_keys;
     let mut targets = read_entries((key, tree), keys, warnings, read_target)?;
 
-    // Targets with the same URL get keys from their selector, shadow and headers. So their stored
-    // progress does not depend on their order in the file.
+    // Forwarding progress is stored under a target's `key`. Targets with the same URL are told
+    // apart by their selector, sampled percentage (`shadow`) and headers, so that the key does not
+    // depend on their order in the file.
     let names: Vec<_> = targets.iter().map(|target| target.name.clone()).collect();
     for target in &mut targets {
         target.key.clone_from(&target.name);
@@ -486,7 +491,7 @@ fn read_target(fields: &Fields<'_>, before: &[TargetConfig]) -> Result<TargetCon
 }
 
 impl TargetConfig {
-    /// A target for all series.
+    /// A forwarding target without a selector, which gets all series.
     pub(super) fn new(name: Option<&str>, url: Url, connection: Connection) -> Self {
         Self {
             name: name.map_or_else(|| url.to_string(), str::to_owned),
@@ -504,8 +509,8 @@ impl TargetConfig {
     }
 }
 
-/// Adds `target`, without changing the progress keys of the existing targets. `fields` gives the
-/// location for errors.
+/// Adds a forwarding target, without changing the keys under which the existing targets' progress
+/// is stored. `fields` gives the location for errors.
 pub(super) fn add_target(
     targets: &mut Vec<TargetConfig>,
     target: TargetConfig,

@@ -66,8 +66,8 @@ fn every_text_setting_is_read_as_written() {
     for setting in SETTINGS {
         let expected = setting.expected();
         let is_text = expected == "a string" || expected.starts_with("a path");
-        // Skips the settings that need a second setting or are label names. `STRUCTURES` covers
-        // them.
+        // Skips the settings that need a second setting or are label names. The sample files in
+        // `STRUCTURES` test those.
         if !is_text
             || setting.is_under(&["tenants.label", "tenants.file"])
             || setting.is_under(&["db.discovery.m3dbCluster.tls", "db.discovery.m3dbCluster.auth"])

@@ -66,7 +66,7 @@ impl<C: PartialEq> WatchedFile<C> {
         self.error.borrow().clone().map_or(Ok(()), Err)
     }
 
-    /// Whether any contents were applied or found invalid.
+    /// Whether some version of the file has been applied, or rejected as invalid.
     pub fn has_been_read(&self) -> bool {
         self.seen.borrow().is_some()
     }

@@ -107,9 +107,9 @@ pub(super) fn make_canonical(tree: &mut Tree) -> bool {
     is_changed
 }
 
-/// Handles the values that contain an unset variable. A value whose key `is_optional` is removed,
-/// and any other is an error. In the [`VERBATIM`] sections the variable is kept as text instead,
-/// and reported in `notes`.
+/// Handles the values that contain an unset environment variable. A value whose key `is_optional`
+/// is removed, and any other is an error. In the sections where Prometheus expands no variables
+/// ([`VERBATIM`]), `${NAME}` is kept as text instead, and reported in `notes`.
 fn remove_unset(
     tree: &mut Tree,
     key: &str,
@@ -265,7 +265,8 @@ pub(super) fn parse_verbatim(file: &Path, text: &str) -> Result<Tree, ConfigErro
     parse_any_length(file, text)
 }
 
-/// Like [`parse_verbatim`], within the limits of the parser only.
+/// Parses YAML without replacing variables, like [`parse_verbatim`], but without the size limit of
+/// configuration files. Only the parser's own limits apply.
 pub(super) fn parse_any_length(file: &Path, text: &str) -> Result<Tree, ConfigError> {
     m3_yaml::parse(file, text, Limits::DEFAULT).and_then(Document::only).map_err(|error| {
         ConfigError::Yaml { location: location(file, error.line), reason: error.kind.to_string() }

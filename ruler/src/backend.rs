@@ -17,7 +17,8 @@ pub trait Backend {
     /// Runs an instant query. A range selector gives a matrix.
     async fn query(&self, expr: &str, time_ms: i64) -> Result<QueryResult, BackendError>;
 
-    /// Queries what the rules of this site have written, without the limits of their tenant.
+    /// Runs an instant query that reads back what rules have written, such as `ALERTS`. It reads
+    /// only this site's data, and the tenant's query limits do not apply.
     async fn query_state(&self, expr: &str, time_ms: i64) -> Result<QueryResult, BackendError> {
         self.query(expr, time_ms).await
     }
@@ -37,8 +38,8 @@ pub trait Backend {
     }
 
     /// A hash of the labels with which an alert is sent, after external labels and relabeling. Two
-    /// alerts with the same hash are one alert to every Alertmanager. `None` if sending cannot make
-    /// different alerts equal.
+    /// alerts with the same hash are one alert to every Alertmanager. `None` if external labels and
+    /// relabeling can never give two different alerts the same labels.
     fn sent_identity(&self, _labels: &Labels) -> Option<u64> {
         None
     }
@@ -68,8 +69,8 @@ pub trait Backend {
         None
     }
 
-    /// Whether another node may have evaluated this group at `turn_ms` or later, for example while
-    /// this node was cut off from the cluster.
+    /// Whether another node may have evaluated this rule group at the evaluation time `turn_ms` or
+    /// later, for example while this node was cut off from the cluster.
     fn may_be_replaced(&self, _turn_ms: i64) -> bool {
         false
     }

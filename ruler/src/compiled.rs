@@ -109,7 +109,7 @@ impl CompiledGroup {
         })
     }
 
-    /// Compiles a group for a command, which has no memory limit.
+    /// Compiles a rule group without a memory limit, for use in command-line tools.
     #[must_use]
     pub fn unlimited(group: &Group, tenant: &Labels) -> Arc<Self> {
         let accounts =
@@ -141,7 +141,8 @@ impl CompiledGroup {
         self.rules.iter().any(|rule| rule.source.kind == kind)
     }
 
-    /// The memory of the group's status without its alerts.
+    /// The estimated memory of the group's entry in a response of the rules API, without its
+    /// alerts.
     #[must_use]
     pub fn status_bytes(&self) -> usize {
         self.rules.iter().map(|rule| rule.status_bytes).sum::<usize>() + RULE_BYTES
@@ -187,7 +188,8 @@ pub struct CompiledRule {
 
 impl CompiledRule {
     fn new(source: Rule, shares_name: bool, tenant: &Labels) -> Self {
-        // The backend reports an invalid expression at each turn.
+        // An expression that does not parse is no error here. Its query fails at each evaluation
+        // instead.
         let mut expr = promql::parse(&source.expr).ok();
         expr.iter_mut().for_each(promql::sort_matchers);
         let mut query = expr.as_ref().map_or_else(|| source.expr.clone(), Expr::to_string);
@@ -240,7 +242,8 @@ impl CompiledRule {
         self.fixed_labels.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// Whether a series or alert with these labels could come from this rule.
+    /// Whether a series or alert with these labels could come from this rule: it has the rule's
+    /// name and all labels that the rule sets to a constant value.
     pub(crate) fn may_produce(&self, labels: &Labels) -> bool {
         self.fixed_labels().all(|(name, value)| labels.get(name).unwrap_or("") == value)
     }
@@ -249,7 +252,8 @@ impl CompiledRule {
         self.fixed_labels.get(name).map(String::as_str)
     }
 
-    /// An upper bound on the bytes that the fixed labels add to the encoded labels of a series.
+    /// An upper bound on the bytes that the rule's name and constant labels add to the encoded
+    /// labels of a series.
     pub(crate) fn fixed_labels_bytes(&self) -> usize {
         self.fixed_labels().map(|(name, value)| name.len() + value.len() + 12).sum()
     }

@@ -89,8 +89,8 @@ impl Settings {
         group.query_offset_ms.unwrap_or(self.query_offset_ms)
     }
 
-    /// The query offset that the group would have in a Prometheus with the same configuration.
-    /// Where this node uses its default of 30 s, Prometheus uses its own default of zero.
+    /// The query offset that the rule group would have in a Prometheus with the same configuration.
+    /// If no offset is configured, that is zero, whereas this node defaults to 30 s.
     fn prometheus_offset_of(&self, group: &Group) -> i64 {
         let is_default = self.query_offset_ms == Self::default().query_offset_ms;
         group.query_offset_ms.unwrap_or(if is_default { 0 } else { self.query_offset_ms })
@@ -251,13 +251,14 @@ impl Definition {
         self.name == id.name && self.file == id.file
     }
 
-    /// The resend delay or the group's interval, whichever is longer. See [`crate::expiry`].
+    /// The time between two notifications of a firing alert: the resend delay or the group's
+    /// interval, whichever is longer. See [`crate::expiry`].
     fn period_ms(&self) -> i64 {
         self.settings.resend_delay_ms.max(self.grid.interval_ms())
     }
 
-    /// The outage tolerance, but at least two intervals, so that it always includes the previous
-    /// evaluation.
+    /// How far back the group's stored state is still used after an outage: the configured outage
+    /// tolerance, but at least two intervals, so that it always includes the previous evaluation.
     fn tolerance_ms(&self) -> i64 {
         self.settings.outage_tolerance_ms.max(2 * self.grid.interval_ms())
     }
@@ -313,7 +314,8 @@ impl GroupState {
         }
     }
 
-    /// The times to evaluate at. An update may change them.
+    /// The group's schedule: the evenly spaced times at which it is evaluated. [`Self::update`] may
+    /// change it.
     #[must_use]
     pub fn grid(&self) -> Grid {
         self.definition().grid
@@ -336,11 +338,13 @@ impl GroupState {
         let group = self.definition();
         let counts = Turn::new(&group, time_ms, Mode::Live, backend).evaluate().await;
 
-        // An edit during the turn may have removed rules that `group` still has.
+        // The definition is read again, because an edit during this evaluation may have removed
+        // rules that `group` still has.
         let current = self.definition();
         let mut removed = self.removed.borrow().clone();
         removed.retain(|rule| !may_be_moving(&current, rule, backend));
-        // After an error the series are still known, so the next turn tries again.
+        // After an error the removed rules keep their series, so the next evaluation tries again to
+        // mark them stale.
         let _ = removal::end_rules(&current, &removed, &current.rules, time_ms, backend).await;
         self.removed.borrow_mut().retain(|rule| !rule.state.borrow().is_empty());
 
@@ -357,9 +361,10 @@ impl GroupState {
         counts
     }
 
-    /// Reads the state that the group's earlier leaders left in storage. `time_ms` is the time of
-    /// the first evaluation to come, or the current time; evaluations before it may count as
-    /// missed. After an error, call this again with the new current time.
+    /// Restores the group's alerts and series from the samples that it wrote before, on this or
+    /// another node. `time_ms` is the time of the first evaluation to come, or the current time;
+    /// evaluations before it may count as missed. After an error, call this again with the new
+    /// current time.
     pub async fn restore(
         &self,
         time_ms: i64,
@@ -385,9 +390,9 @@ impl GroupState {
 
         if let Err(error) = &outcome {
             self.restore_failures.update(|count| count.saturating_add(1));
-            // Attempts follow each other quickly while a cluster starts. So the alert needs not
-            // only enough failures, but also as much time as that many failed evaluations would
-            // take.
+            // Attempts to restore follow each other quickly while a cluster starts. So the alert
+            // about a failing group needs not only enough failures, but also as much time as that
+            // many failed evaluations would take.
             let turns = (time_ms - first_ms) / group.grid.interval_ms() + 1;
             if turns.min(self.restore_failures.get().into()) >= FAILURES_TO_ALERT.into() {
                 self.report_failure(Some(error.to_string()), time_ms, backend);
@@ -415,8 +420,8 @@ impl GroupState {
         self.definition().rules.iter().any(is_pending)
     }
 
-    /// Marks as firing the alerts that are pending here, but that another leader of the group has
-    /// already fired according to storage. `stored` must be a fresh state of the same group, into
+    /// Marks as firing the alerts that are pending here, but that another node has already fired
+    /// for this group according to storage. `stored` must be a fresh state of the same group, into
     /// which the stored alerts are read.
     pub async fn adopt_firing(
         &self,
@@ -470,9 +475,9 @@ impl GroupState {
         }
     }
 
-    /// Called when the definition is replaced or removed, although a running evaluation may still
-    /// use it. Charges the definition's memory to its tenant until it is dropped. If the tenant has
-    /// no room for it, the remaining rules of that evaluation fail.
+    /// Called when the group's definition is replaced or removed, although a running evaluation may
+    /// still use it. Counts the old definition against its tenant's memory limit until it is
+    /// dropped. If the tenant has no room for it, the remaining rules of that evaluation fail.
     pub fn retire(&self) {
         let group = self.definition();
         if let Err(failure) = group.retired_memory.borrow_mut().grow(group.compiled.bytes) {
@@ -480,8 +485,9 @@ impl GroupState {
         }
     }
 
-    /// Resolves [`FAILING_ALERT`]. Call it before dropping this state: that alert is not stored, so
-    /// no later state could restore and resolve it.
+    /// Resolves [`FAILING_ALERT`], the built-in alert that reports this group's failures. Call it
+    /// before dropping this state: that alert is not stored, so no later state could restore and
+    /// resolve it.
     pub fn end_failure(&self, time_ms: i64, backend: &impl Backend) {
         self.report_failure(None, time_ms, backend);
     }
@@ -514,9 +520,10 @@ impl GroupState {
         self.removed.replace(left.into_iter().cloned().map(Rc::new).collect());
     }
 
-    /// Keeps alerts from expiring between an [`Self::update`] and the next turn.
+    /// Restores the stored alerts of rules that [`Self::update`] has added, and resends firing
+    /// alerts, so that none expires in Alertmanager before the next evaluation.
     pub async fn continue_alerts(&self, now_ms: i64, backend: &impl Backend) {
-        // The turn tries again after an error.
+        // After an error, the next evaluation tries the restore again.
         let _ = restore::restore_added(&self.definition(), now_ms, backend).await;
         self.resend(now_ms, backend).await;
     }
@@ -531,8 +538,7 @@ impl GroupState {
     }
 
     /// Ends a deleted group: resolves its alerts and marks its series stale. It can be repeated
-    /// after an error. Do not call it for a group that moves to another leader; just drop the
-    /// state.
+    /// after an error. Do not call it for a group that moves to another node; just drop the state.
     pub async fn remove(&self, time_ms: i64, backend: &impl Backend) -> Result<(), BackendError> {
         let _exclusive = Exclusive::new(&self.is_busy);
         let group = self.definition();
@@ -618,8 +624,8 @@ impl GroupState {
         for status in [Status::Firing, Status::Resolved] {
             notify(backend, failing.take_due(status, &group, "", time_ms));
         }
-        // The resolution is sent only once. Another node that is still cut off may be firing the
-        // same alert, and each repetition would resolve it again.
+        // The resolution is sent only once. Another node that is still cut off from the cluster may
+        // be firing the same alert, and each repetition would resolve it again.
         failing.resolved.clear();
     }
 }

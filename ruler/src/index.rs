@@ -175,14 +175,14 @@ impl RuleIndex {
         self.named(tenant, name).map(|named| named.edits).unwrap_or_default()
     }
 
-    /// Whether the rules of a tenant or of the operator write a metric.
+    /// Whether a rule of `tenant`, or a rule that belongs to no tenant, writes `metric`.
     pub(crate) fn writes(&self, tenant: &Labels, metric: &str) -> bool {
         let tenants = self.metrics.get(metric);
         tenants.is_some_and(|all| all.contains(tenant) || all.contains(&Labels::default()))
     }
 
-    /// The recording rules of `tenant` and of the operator whose metric name `selector` matches,
-    /// with `=` or with `=~`.
+    /// The recording rules whose metric name `selector` matches, with `=` or with `=~`, among the
+    /// rules of `tenant` and those that belong to no tenant.
     pub(crate) fn recorders(&self, tenant: &Labels, selector: &[Matcher]) -> Vec<&IndexedRule> {
         let budget = Budget::default();
         budget.set(PRODUCERS_WORK_MAX);
@@ -231,7 +231,8 @@ impl RuleIndex {
                     let rule = producer.rule();
 
                     // A rule that reads only the newest sample of an earlier rule in its own group
-                    // needs no entry, since the order of evaluation guarantees that sample.
+                    // is not recorded as depending on it, since the order of evaluation guarantees
+                    // that sample.
                     let is_needed = inputs.has_history || !reader.follows(producer);
                     if is_needed
                         && rule.is_recording() != reads_alerts
@@ -303,8 +304,8 @@ impl<'a> Patterns<'a> {
     }
 }
 
-/// Whether `selector` could match the results of `rule`, judging by the rule's fixed labels. The
-/// metric name is not compared.
+/// Whether `selector` could match the results of `rule`, judging by the labels that the rule sets
+/// to a constant value. The metric name is not compared.
 fn may_match<'a>(
     rule: &CompiledRule,
     selector: &'a [Matcher],

@@ -52,7 +52,7 @@ pub(crate) const INCOMPLETE_MS_MAX: i64 = 300_000;
 /// The default of `ruler.outageTolerance`.
 pub(crate) const OUTAGE_TOLERANCE_MS: i64 = 3_600_000;
 
-/// The work of compiling the regular expressions in the selectors of `expr`.
+/// The estimated cost of compiling the regular expressions in the selectors of `expr`.
 pub(crate) fn patterns_cost(expr: &Expr) -> usize {
     let matchers = expr.selectors().into_iter().flat_map(|selector| selector.to_matchers());
     let patterns = matchers.filter(|one| matches!(one.op, MatchOp::Regex | MatchOp::NotRegex));

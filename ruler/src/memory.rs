@@ -52,9 +52,10 @@ pub enum Owner {
 }
 
 impl Owner {
-    /// How many bytes of a pool this owner may hold while all other owners hold `others_bytes`. For
-    /// a pool of 800 MB of which others hold 300 MB, and with 100 MB reserved for small tenants,
-    /// that is 400 MB for the operator and 200 MB for a tenant.
+    /// How many bytes of a memory pool this owner, a tenant or the node's administrator
+    /// (`Operator`), may hold while all other owners hold `others_bytes`. For a pool of 800 MB of
+    /// which others hold 300 MB, and with 100 MB reserved for small tenants, that is 400 MB for the
+    /// administrator and 200 MB for a tenant.
     #[must_use]
     pub fn share(self, pool_bytes: usize, others_bytes: usize) -> usize {
         let left = pool_bytes.saturating_sub(others_bytes);
@@ -74,8 +75,9 @@ pub struct Pool {
 }
 
 impl Pool {
-    /// `has_room` tells whether the node has the given number of bytes free. A pool's memory is not
-    /// set aside in advance, so samples may have taken it.
+    /// A memory pool of `bytes_max` that tenants share. `has_room` tells whether the node has the
+    /// given number of bytes free. The pool's memory is not set aside in advance, so stored samples
+    /// may have taken it.
     pub fn new(
         what: &'static str,
         bytes_max: usize,
@@ -84,7 +86,7 @@ impl Pool {
         Arc::new(Self { what, bytes_max, bytes: AtomicUsize::new(0), has_room: Box::new(has_room) })
     }
 
-    /// What all accounts hold.
+    /// The bytes of the pool that all tenants together use.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes.load(Relaxed)
@@ -104,13 +106,13 @@ pub struct Account {
 }
 
 impl Account {
-    /// An account for commands, which have no memory limit.
+    /// A memory account without a limit, for command-line tools.
     #[must_use]
     pub fn unlimited() -> Arc<Self> {
         Pool::new("rules", usize::MAX, |_| true).open_account(Owner::Operator)
     }
 
-    /// A charge of no bytes yet.
+    /// An empty reservation of memory in this account. It can grow, and is released when dropped.
     pub fn charge(self: &Arc<Self>) -> Charge {
         Charge { account: Arc::clone(self), bytes: 0 }
     }
@@ -144,15 +146,16 @@ impl Charge {
         self.bytes
     }
 
-    /// Adds `more` bytes if they fit. Zero bytes always do, so that a tenant above its share can
-    /// still have an empty result, which resolves its alerts.
+    /// Reserves `more` bytes if they fit into the tenant's memory limit and the node's free memory.
+    /// Zero bytes always do, so that a tenant above its limit can still have an empty query result,
+    /// which resolves its alerts.
     pub fn grow(&mut self, more: usize) -> Result<(), NoMemory> {
         if more == 0 {
             return Ok(());
         }
 
-        // The bytes are added before the limit is checked. If two cores grow at the same moment, at
-        // least one of them then sees the other's bytes.
+        // The bytes are added before the limit is checked. If two threads reserve memory at the
+        // same moment, at least one of them then sees the other's bytes.
         self.set(self.bytes + more);
         let Pool { what, has_room, .. } = &*self.account.pool;
         let bytes = self.account.bytes();
@@ -169,8 +172,8 @@ impl Charge {
         Err(error)
     }
 
-    /// Sets the charge to `bytes` without checking the tenant's share. It is for memory that is
-    /// already allocated.
+    /// Sets the reserved memory to `bytes` without checking the tenant's limit. It is for memory
+    /// that is already allocated.
     pub(crate) fn set(&mut self, bytes: usize) {
         // The counters wrap, so this also subtracts.
         let change = bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes));

@@ -17,10 +17,10 @@ pub struct Outage {
 }
 
 impl Outage {
-    /// How long rules must wait after the outage's end until all senders have retried. A rule that
-    /// ran sooner would mistake the missing samples for absent series. Zero if the query offset
-    /// `offset_ms` is so long that the retries arrive before any query reads the time of the
-    /// outage.
+    /// How long rules must wait after the outage's end until all clients, such as remote write
+    /// senders, have retried their writes. A rule that ran sooner would mistake the missing samples
+    /// for absent series. Zero if the query offset `offset_ms` is so long that the retries arrive
+    /// before any query reads the time of the outage.
     #[must_use]
     pub fn retry_wait_ms(self, offset_ms: i64) -> i64 {
         let wait_ms = (self.length_ms + self.length_ms / 10).clamp(0, RETRY_MS_MAX) + DELIVERY_MS;

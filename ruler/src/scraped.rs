@@ -61,9 +61,9 @@ pub struct Targets {
 }
 
 impl Targets {
-    /// The key of the target that a series belongs to. If no target has the series' `instance`, a
-    /// target of the same job without an `instance` matches: that is a placeholder for the targets
-    /// which have yet to be discovered.
+    /// The key (a hash of `job` and `instance`) of the scrape target that a series belongs to. If
+    /// no target has the series' `instance`, a target of the same job without an `instance`
+    /// matches: that is a placeholder for the targets which have yet to be discovered.
     pub(crate) fn find(&self, labels: &Labels) -> Option<u64> {
         let [job, instance] = job_and_instance(labels);
         [instance, ""].into_iter().map(|of| key(job, of)).find(|key| self.by_key.contains_key(key))

@@ -151,7 +151,8 @@ pub struct Turns {
 }
 
 impl Turns {
-    /// `next_ms` is the time of the first evaluation. Pass [`Event::Done`] to the first call of
+    /// Starts the schedule of a rule group whose state was just `restored` from storage. `next_ms`
+    /// is the time of the first evaluation. Pass [`Event::Done`] to the first call of
     /// [`Self::next`].
     #[must_use]
     pub fn new(next_ms: i64, restored: Restored, around: &Surroundings) -> Self {
@@ -160,8 +161,9 @@ impl Turns {
         let mut missed = Missed::default();
         missed.add_skipped(restored.missed_ms);
 
-        // Restoring has delayed the pending alerts by the gap in evaluations. The previous leader
-        // may be only cut off and still running, and would then fire them sooner than this node.
+        // Restoring has delayed the pending alerts by the gap in evaluations. The node that had the
+        // group before may be only cut off from the cluster and still running, and would then fire
+        // them sooner than this node.
         let has_gap = previous_ms - completed_ms > around.grid.interval_ms();
         let may_overlap = has_gap && restored.alerts > 0 && around.is_cluster;
         Self {
@@ -180,7 +182,8 @@ impl Turns {
         }
     }
 
-    /// How far the group has come, for the groups that read its results.
+    /// The time of the group's next evaluation and of the first ones that it has missed. Groups
+    /// that read its results use this to decide whether to wait.
     #[must_use]
     pub fn progress(&self) -> Progress {
         Progress {
@@ -215,8 +218,9 @@ impl Turns {
             (Phase::CheckingBacklog { outage, begun_ms }, Event::Checked(has_caught_up)) => {
                 self.caught_up = has_caught_up.then_some(outage);
                 let check_at_ms = begun_ms + BACKLOG_CHECK_PART * (around.uptime_ms - begun_ms);
-                // The group sleeps once more even if the check has passed, since a sender has
-                // several requests in flight, and older samples may still arrive.
+                // The group sleeps once more even if its series have current samples again, since a
+                // remote write client has several requests in flight, and older samples may still
+                // arrive.
                 (Phase::AwaitingBacklog { outage, check_at_ms }, sleep(BACKLOG_POLL_MS))
             }
             (Phase::AwaitingBacklog { outage, check_at_ms }, Event::Done) => {
@@ -295,7 +299,8 @@ impl Turns {
         }
     }
 
-    /// The outage after which the group must still wait for senders to deliver their backlog.
+    /// The outage, if any, for which the group must still wait until clients have delivered the
+    /// samples that they buffered during it.
     fn awaited(&self, around: &Surroundings) -> Option<Outage> {
         let is_recent = |own: &Outage| around.uptime_ms < own.retried_ms(around.query_offset_ms);
         let outage = around.outage.or(self.own_outage.filter(is_recent));
@@ -367,8 +372,9 @@ impl Turns {
         }
     }
 
-    /// Switches to the stored state if storage shows evaluations that this node has not run.
-    /// `stored_ms` is the time of the last evaluation in storage.
+    /// Replaces the group's state in memory with the one just read from storage, if storage shows
+    /// evaluations that this node has not run. `stored_ms` is the time of the last evaluation in
+    /// storage.
     fn compare_state(
         &mut self,
         turn_ms: i64,
@@ -385,7 +391,7 @@ impl Turns {
 
         // Say the interval is 60 s, and this node has completed the evaluation at 60 s. Samples at
         // 120 s may be from its own interrupted evaluation. Only samples at 180 s or later prove
-        // that another node has led the group.
+        // that another node has evaluated the group.
         match stored_ms.filter(|ms| *ms > around.grid.after(self.completed_ms)) {
             Some(stored_ms) => {
                 self.completed_ms = stored_ms;
@@ -395,8 +401,9 @@ impl Turns {
         }
     }
 
-    /// If a remote site was unavailable, checks whether it is back before the rules run. The
-    /// senders of that site then have a backlog, which the group must wait for.
+    /// If another site (data center) that the rules query was unavailable, checks whether it is
+    /// back before they run. The clients that write to that site then have buffered samples to
+    /// deliver, which the group must wait for.
     fn check_site(&mut self, turn_ms: i64, around: &Surroundings) -> (Phase, Action) {
         match self.sites {
             Access::Working => self.check_inputs(turn_ms, around),
@@ -413,8 +420,8 @@ impl Turns {
     }
 
     fn check_inputs(&mut self, turn_ms: i64, around: &Surroundings) -> (Phase, Action) {
-        // If the stored state could not be read, every rule will fail with that error, so there is
-        // no point in waiting for inputs.
+        // If the group's state could not be read from storage, every rule will fail with that
+        // error, so there is no point in waiting for the results of other groups.
         let is_unverified = matches!(self.leadership, Leadership::Unverified { .. });
         if is_unverified || self.awaited(around).is_some() {
             return self.evaluate(turn_ms, false, around);
@@ -425,8 +432,8 @@ impl Turns {
         self.resume(Some(Delayed { turn_ms, until_ms: around.uptime_ms + delay_ms }), around)
     }
 
-    /// Continues with the `delayed` evaluation by checking its inputs again, or idles if there is
-    /// none.
+    /// Continues with the `delayed` evaluation by checking again whether the results that it reads
+    /// from other groups are complete. Idles if no evaluation is delayed.
     fn resume(&mut self, delayed: Option<Delayed>, around: &Surroundings) -> (Phase, Action) {
         match delayed {
             Some(delayed) => (Phase::CheckingInputs(delayed), Action::CheckInputs(delayed.turn_ms)),
@@ -434,9 +441,10 @@ impl Turns {
         }
     }
 
-    /// Handles an evaluation whose inputs from other groups have gaps. Gaps are usually backfilled
-    /// quickly, so the first such evaluation waits a little. Later ones run at once, without the
-    /// rules that read those inputs.
+    /// Handles an evaluation that reads results of other groups which have gaps. Gaps are usually
+    /// backfilled quickly, so the first such evaluation waits a little. Later ones run at once and
+    /// skip the rules that read those results, until the gaps have lasted for
+    /// [`INPUT_WAIT_MS_MAX`].
     fn delay(&mut self, delayed: Delayed, around: &Surroundings) -> (Phase, Action) {
         let Delayed { turn_ms, until_ms } = delayed;
         if self.awaiting_since_ms.is_some() || around.uptime_ms >= until_ms {
@@ -476,8 +484,9 @@ impl Turns {
     ) -> (Phase, Action) {
         self.next_ms = around.grid.after(turn_ms);
 
-        // A failure of only some rules, as when a bucket is unreachable, does not mean that the
-        // node is cut off, and no other node would take over the group because of it.
+        // A failure of only some rules, as when object storage is unreachable, does not mean that
+        // the node is cut off from the cluster, and no other node would take over the group because
+        // of it.
         let concerns_node = outcome.have_all_rules_failed || around.interrupted_ms >= turn_ms;
         self.is_cut_off = outcome.lacks_replicas && concerns_node;
         match outcome.is_unrecorded {
@@ -502,9 +511,9 @@ impl Turns {
         self.idle(around)
     }
 
-    /// Tracks failed writes. While the group could not write, as with a full disk, senders could
-    /// not either. So the first evaluation that can write again has read incomplete data. It is
-    /// queued to be backfilled once the senders have caught up.
+    /// Tracks failed writes. While the group could not write, as with a full disk, remote write
+    /// clients could not either. So the first evaluation that can write again has read incomplete
+    /// data. It is queued to be backfilled once those clients have caught up.
     fn note_writes(&mut self, turn_ms: i64, has_failed: bool, around: &Surroundings) {
         let before = self.writes;
         self.writes = if has_failed { before.failed_at(turn_ms) } else { Access::Working };

@@ -48,7 +48,8 @@ pub(super) fn restrict(job: &mut Job, config: &OperatorConfig) -> Result<(), For
         return Ok(());
     }
 
-    // The first discovery is always the static one, which does not count.
+    // A job's first service discovery always holds its `static_configs`, and does not count against
+    // the limit.
     if job.discoveries.len() > 1 + DISCOVERIES_MAX {
         return Err(Forbidden::TooMany(namespace.to_owned()));
     }
@@ -62,8 +63,8 @@ pub(super) fn restrict(job: &mut Job, config: &OperatorConfig) -> Result<(), For
             Discovery::Files(pattern) => return Err(forbidden(pattern)),
             Discovery::Http { client, .. } => clients.push(client),
             Discovery::Kubernetes(kubernetes) => match &kubernetes.server {
-                // This is allowed, since the node's token is sent only to the API server that has
-                // issued it.
+                // Discovery in the node's own Kubernetes cluster is allowed, since the node's token
+                // is sent only to the API server that has issued it.
                 ApiServer::InCluster => {}
                 ApiServer::Given(access) => clients.push(&access.client),
                 ApiServer::Kubeconfig(path) => return Err(forbidden(path)),

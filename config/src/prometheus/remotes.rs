@@ -43,8 +43,10 @@ const TUNING_KEYS: &[&str] = &[
     "send_native_histograms",
 ];
 
-/// Turns `remote_write` into forwarding targets or reports it, and reports `remote_read`. Call it
-/// once all other settings are known.
+/// Handles Prometheus' `remote_write` and `remote_read`. With `--remote-write=forward`, each
+/// `remote_write` entry becomes a server to which the node forwards samples; otherwise the section
+/// is reported as ignored. `remote_read` is always reported as ignored. Call this once all other
+/// settings are known.
 pub(crate) fn apply(trees: &[Tree], config: &mut Config) -> Result<(), ConfigError> {
     let entries = |key| match trees.iter().rev().find_map(|tree| tree.child(&[key])) {
         Some(list) => items(key, list),

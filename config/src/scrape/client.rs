@@ -108,8 +108,8 @@ impl HttpClient {
         }
         fields.flag("enable_http2")?;
 
-        // No URL is passed for checking: relabeling may change the scheme, so `tls_config` is valid
-        // even with `scheme: http`.
+        // `read_as` gets no URLs to check `tls_config` against. Relabeling may change the scheme,
+        // so `tls_config` is valid even with `scheme: http`.
         let mut connection = Connection::read_as(&PROMETHEUS, fields, std::iter::empty())?;
         if let Some(headers) = fields.map("http_headers")? {
             read_headers(&headers, &mut connection)?;

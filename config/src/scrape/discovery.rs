@@ -112,8 +112,8 @@ impl TargetGroup {
     }
 }
 
-/// Reads all discoveries of a job or an Alertmanager entry. The first is always the static one,
-/// which may be empty.
+/// Reads all service discovery configurations of a scrape job or an Alertmanager entry. The first
+/// in the result always holds the `static_configs`, and may be empty.
 pub(crate) fn read_all(
     job: &Fields<'_>,
     Hints { path_key, alternative }: &Hints,

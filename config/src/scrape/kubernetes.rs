@@ -151,8 +151,8 @@ impl fmt::Display for ApiServer {
     }
 }
 
-/// Reads one entry, and returns a separate discovery for each of its namespaces, so that a missing
-/// permission in one namespace does not stop the others.
+/// Reads one entry of `kubernetes_sd_configs`, and returns a separate discovery for each of its
+/// namespaces, so that a missing permission in one namespace does not stop the others.
 pub(super) fn read(
     fields: &Fields<'_>,
     env: m3_s3::Env<'_>,
@@ -243,7 +243,8 @@ fn read_selectors(
     Ok(all)
 }
 
-/// As in Prometheus, a role ignores the keys that do not apply to it.
+/// Reads `attach_metadata`. As in Prometheus, keys that do not apply to the discovery's `role` are
+/// ignored.
 fn read_attached(fields: &Fields<'_>, role: Role) -> Result<Attached, ConfigError> {
     let keys = ["node", "namespace", "deployment", "job", "cronjob"];
     let Some(section) = fields.section("attach_metadata", &keys)? else {

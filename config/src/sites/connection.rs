@@ -143,7 +143,8 @@ impl fmt::Debug for Connection {
 }
 
 impl Connection {
-    /// Reads the keys of an entry whose requests go to `urls`.
+    /// Reads the headers, credentials and TLS settings of a server entry whose requests go to
+    /// `urls`.
     pub(super) fn read<'a>(
         fields: &Fields<'_>,
         urls: impl Iterator<Item = &'a Url> + Clone,
@@ -176,7 +177,7 @@ impl Connection {
         Ok(Self { headers, login, tls, is_of_prometheus, ..Self::default() })
     }
 
-    /// The files that it names.
+    /// The files that this connection reads: secrets, certificates and header values.
     #[must_use]
     pub fn paths(&self) -> Vec<&Path> {
         let mut secrets = match &self.login {
@@ -293,8 +294,8 @@ fn read_headers(fields: &Fields<'_>) -> Result<Vec<(String, String)>, ConfigErro
             return Err(section.error(name, "the value has a line break or a control character"));
         }
 
-        // Reserved headers are dropped without an error, since M3 accepts them and does not send
-        // them either.
+        // Headers in `RESERVED_HEADERS` are dropped without an error, since M3 also accepts them in
+        // its configuration and does not send them.
         if !RESERVED_HEADERS.contains(&name.to_ascii_lowercase().as_str()) {
             headers.push((name.clone(), value.to_owned()));
         }
@@ -318,8 +319,8 @@ fn read_login(names: &Names, fields: &Fields<'_>) -> Result<Option<Login>, Confi
         return Err(basic.error("", format!("give either {} or a bearer token", names.basic_auth)));
     }
 
-    // Prometheus' keys allow a missing username, or one with a colon: some services take only an
-    // API key as the password, or `user:password` as the name.
+    // A section in Prometheus' format may lack the username, or have one with a colon: some
+    // services take only an API key as the password, or `user:password` as the name.
     let is_name = basic.text("username")?.is_some_and(|name| !name.contains(':'));
     if !is_name && !names.is_of_prometheus {
         return Err(basic.error("", "it needs a username without a colon"));
@@ -352,8 +353,8 @@ fn read_authorization(names: &Names, header: &Fields<'_>) -> Result<Option<Login
     })
 }
 
-/// Reads a secret that is given either inline under `key` or as a path under `file`. With
-/// Prometheus' key names, an inline secret may have several lines; only requests that need it in a
+/// Reads a secret that is given either inline under `key` or as a path under `file`. In a section
+/// in Prometheus' format, an inline secret may have several lines; only requests that need it in a
 /// header then fail.
 pub(crate) fn read_secret(
     names: &Names,

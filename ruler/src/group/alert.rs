@@ -172,8 +172,8 @@ impl Alerts {
         self.active.values().any(Alert::is_firing)
     }
 
-    /// Marks a pending alert as firing if it fires in `other`, and began to fire there no earlier
-    /// than it became pending here.
+    /// Marks a pending alert as firing if it fires in `other`, another copy of the same rule's
+    /// alerts, and began to fire there no earlier than it became pending here.
     pub(super) fn adopt_firing(&mut self, other: &Self) {
         for (labels, alert) in self.active.iter_mut().filter(|(_, alert)| !alert.is_firing()) {
             if let Some(fired) = other.active.get(labels)
@@ -200,8 +200,8 @@ impl Alerts {
         bytes
     }
 
-    /// The next slice of active alerts after the cursor `last`, which is `None` at the start.
-    /// Advances the cursor, and sets it to `None` when no alerts are left.
+    /// The next batch of active alerts, of limited size, after the cursor `last`, which is `None`
+    /// at the start. Advances the cursor, and sets it to `None` when no alerts are left.
     pub(super) fn active_after(&self, last: &mut Option<Labels>) -> Vec<(&Labels, &Alert)> {
         let start = last.take().map_or(Bound::Unbounded, Bound::Excluded);
         let mut fits = within_slice();
@@ -212,7 +212,8 @@ impl Alerts {
         some
     }
 
-    /// How many alerts [`Self::advance`] would leave active.
+    /// How many alerts would be pending or firing after [`Self::advance`] has applied `result`:
+    /// those in `result`, plus those that `keep_firing_for` (`keep_ms`) keeps firing.
     pub(super) fn count_after(
         &self,
         result: &BTreeMap<Labels, Instance>,
@@ -282,7 +283,8 @@ impl Alerts {
         }
     }
 
-    /// See [`Notification::next_turn_ms`].
+    /// The time of the group's first evaluation that could change these alerts. Zero if they were
+    /// restored from storage, and no query result has confirmed them yet.
     pub(super) fn next_turn_ms(&self, group: &Definition) -> i64 {
         if self.is_restored { 0 } else { self.confirmed_ms + group.grid.interval_ms() }
     }
@@ -320,14 +322,15 @@ impl Alerts {
 
         let is_known = move |alert: &Alert| match status {
             Status::Firing => age_ms <= group.tolerance_ms(),
-            // Without a current result, a resolution is sent once but not repeated, because another
-            // leader may have fired the alert again.
+            // Unless the rule has a result for the current time, a resolution is sent once but not
+            // repeated, because another node may have fired the alert again.
             Status::Resolved => age_ms <= 0 || alert.sent_ms.is_none(),
         };
         alerts.iter_mut().filter(move |(_, alert)| is_known(alert) && alert.is_due(group, now_ms))
     }
 
-    /// Returns the next slice of the alerts that are due, and marks those alerts as sent.
+    /// Returns notifications for the next batch, of limited size, of the alerts that are due for
+    /// sending, and marks those alerts as sent.
     pub(super) fn take_due(
         &mut self,
         status: Status,

@@ -33,7 +33,9 @@ struct OwnSeries {
 }
 
 impl OwnSeries {
-    /// Query errors are ignored. The result then recognizes fewer series, so rules wait longer.
+    /// Finds the node's own scrape targets that have no buffered samples left from the `outage`, so
+    /// that rules need not wait for their series. Query errors are ignored: fewer targets are then
+    /// found, so rules wait longer.
     async fn read<B: Backend>(
         outage: &Range<i64>,
         has_scraped: bool,
@@ -47,7 +49,7 @@ impl OwnSeries {
 
         if has_scraped {
             // A target's scrapes are stored in order. So if it has an `up` sample from after the
-            // outage, its backlog has been stored.
+            // outage, all scrapes that were buffered during the outage have been stored.
             let since_ms = (now_ms - outage.end).max(1);
             let expr = format!("count by (job, instance) (last_over_time(up[{since_ms}ms]))");
             let current = reader.vector(&expr, now_ms).await.unwrap_or_default();
@@ -71,8 +73,9 @@ impl OwnSeries {
         own
     }
 
-    /// Whether `behind` comes from one of the node's own targets. `behind` represents the series of
-    /// one job and instance that lack current samples; its value may be their last sample's time.
+    /// Whether `behind` comes from one of the node's own scrape targets for which rules need not
+    /// wait. `behind` represents the series of one job and instance that lack current samples; its
+    /// value may be their last sample's time.
     fn contains(&self, behind: &Element, backend: &impl Backend) -> bool {
         let Some(targets) = backend.scraping().map(|all| &all.targets) else { return false };
         targets.find(&behind.labels).is_some_and(|key| self.keys.contains(&key))
@@ -98,8 +101,8 @@ impl GroupState {
     /// Whether every series that the rules read before the `outage` has current samples again.
     /// `complete` collects the hashes of the selectors that have caught up, which later calls skip.
     ///
-    /// `has_scraped` says whether the node may have kept scraping during the outage. If not, its
-    /// own targets have no backlog, and their series are not waited for.
+    /// `has_scraped` says whether the node may have kept scraping during the outage. If not, no
+    /// buffered samples of its own targets will arrive, and their series are not waited for.
     pub async fn has_caught_up(
         &self,
         outage: Range<i64>,

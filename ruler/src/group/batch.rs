@@ -53,9 +53,10 @@ impl<'a, B: Backend> Batches<'a, B> {
         Self { group, backend, time_ms, written, prepared: VecDeque::new(), has_failed: false }
     }
 
-    /// Returns the first of `rules` with the result of its query, and runs a new batch for that if
-    /// necessary. `None` means that the rule is in no batch, and the caller must run its query.
-    /// `is_ready` tells whether the inputs of a rule are complete.
+    /// Returns the first of `rules` with the result of its query. If no result is waiting, it first
+    /// tries to run the queries of several consecutive rules concurrently, as a batch. `None` means
+    /// that the rule is in no batch, and the caller must run its query. `is_ready` tells whether
+    /// the series that a rule reads are complete.
     pub(super) async fn take_first(
         &mut self,
         rules: &'a [ActiveRule],
@@ -74,7 +75,8 @@ impl<'a, B: Backend> Batches<'a, B> {
         Some(first)
     }
 
-    /// How many of the first `rules` fit into a batch, judging by their last evaluations.
+    /// How many of the first `rules` may run their queries concurrently, judging by the duration
+    /// and the result size of their last evaluations.
     fn fitting_count(&self, rules: &[ActiveRule]) -> usize {
         let mut total_ms = 0;
         let mut total_bytes = 0;
@@ -107,7 +109,8 @@ impl<'a, B: Backend> Batches<'a, B> {
         self.prepared = prepared.unwrap_or_default();
     }
 
-    /// `None` if a query fails, or if all together take too long or too much memory.
+    /// Runs the queries of `rules` concurrently, and returns each rule with its result. `None` if a
+    /// query fails, or if all together take too long or too much memory.
     async fn prepare(&self, rules: &'a [ActiveRule]) -> Option<VecDeque<Prepared<'a, B>>> {
         let Self { group, backend, time_ms, .. } = *self;
         let started_ms = backend.now_ms();

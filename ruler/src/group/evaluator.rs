@@ -87,7 +87,8 @@ impl<'a, B: Backend> Evaluator<'a, B> {
         }
     }
 
-    /// An evaluator that queries through [`Backend::query_state`], and rejects partial data.
+    /// An evaluator for reading back what rules have written. The tenant's query limits do not
+    /// apply ([`Backend::query_state`]), and a result with partial data is an error.
     pub(super) fn of_state(group: &'a Definition, time_ms: i64, backend: &'a B) -> Self {
         Self { reads_state: true, allows_partial_data: false, ..Self::new(group, time_ms, backend) }
     }
@@ -181,7 +182,9 @@ impl<'a, B: Backend> Evaluator<'a, B> {
             self.delta_warning.get_or_insert_with(|| RECORDS_DELTAS.to_owned());
         }
 
-        // Each sample replaces its element. Its labels are copied to the live series and the write.
+        // This estimates the extra memory of the samples. Each replaces its element of the query
+        // result, and its labels are copied twice: to the series tracked for stale markers, and to
+        // the write.
         let added_bytes = 3 * rule.fixed_labels_bytes() + 2 * ENTRY_BYTES;
         let bytes = elements.iter().map(|one| 2 * one.labels.as_bytes().len() + added_bytes).sum();
         self.memory.grow(bytes)?;
@@ -192,7 +195,8 @@ impl<'a, B: Backend> Evaluator<'a, B> {
         if bytes > RECORDED_ON_CORE_MAX { self.backend.offload(work).await } else { work() }
     }
 
-    /// The labels of the alert for each element.
+    /// The labels of the alert for each element of the query result, with the rule's label
+    /// templates expanded.
     pub(super) async fn identities(
         &mut self,
         rule: &ActiveRule,
@@ -215,8 +219,9 @@ impl<'a, B: Backend> Evaluator<'a, B> {
             self.memory.grow(ALERT_BYTES + ALERT_LABEL_COPIES * (bytes + ENTRY_BYTES))?;
             identities.push(labels);
         }
-        // If a template's query was unavailable, the rule fails. Otherwise the error text would end
-        // up in a label, which would make it a different alert and resolve the original one.
+        // If a query in a label template failed because storage was unavailable, the rule fails.
+        // Otherwise the error text would end up in a label, which would make it a different alert
+        // and resolve the original one.
         self.outage.take().map_or(Ok(identities), Err)
     }
 
@@ -355,8 +360,8 @@ impl<'a, B: Backend> Evaluator<'a, B> {
         }
     }
 
-    /// Expands a template. An expansion cannot yield, so if it exceeds the work allowed on the
-    /// core, it is abandoned and starts over on a helper thread.
+    /// Expands a template. An expansion cannot yield to other tasks, so if it is too expensive for
+    /// the async worker thread, it is abandoned and starts over on a helper thread.
     async fn expand_once(
         &mut self,
         template: &Template,

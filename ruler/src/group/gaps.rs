@@ -86,7 +86,8 @@ impl Doubts {
         self.of_selectors.iter().map(|one| one.worst).max().unwrap_or_default()
     }
 
-    /// Whether every possible element of the result has [`Doubt::Unscraped`].
+    /// Whether the rule's whole result is unreliable: for some selector, all series come from
+    /// targets whose scrapes are missing ([`Doubt::Unscraped`]).
     pub(super) fn is_all_unscraped(&self) -> bool {
         let is_unscraped = |doubt: &Doubt| *doubt == Doubt::Unscraped;
         self.of_selectors
@@ -94,9 +95,9 @@ impl Doubts {
             .any(|one| is_unscraped(&one.worst) && one.by_key.values().all(is_unscraped))
     }
 
-    /// The doubt about one element of the result. An element with `job` and `instance` labels
-    /// depends only on that target's series, so gaps of other targets do not affect it. The
-    /// exception is a selector whose series are aggregated: in
+    /// How unreliable missed scrapes make one element of the rule's result. An element with `job`
+    /// and `instance` labels depends only on that target's series, so missed scrapes of other
+    /// targets do not affect it. The exception is a selector whose series are aggregated: in
     /// `x / on (job) group_left sum by (job) (x)`, each element depends on all targets of its job
     /// through the divisor.
     pub(super) fn of(&self, origin: Origin) -> Doubt {
@@ -141,8 +142,9 @@ pub(super) struct Gaps<'a, B> {
 }
 
 impl<'a, B: Backend> Gaps<'a, B> {
-    /// `None` if there can be no gaps to consider: the node has no scrape targets, or scraping has
-    /// run without an interruption or an edit for long enough.
+    /// Prepares the check for missed scrapes in the evaluation at `turn_ms`. `None` if no check is
+    /// needed: the node has no scrape targets, or scraping has run for long enough without an
+    /// interruption or a change of the jobs.
     pub(super) fn new(group: &'a Definition, turn_ms: i64, backend: &'a B) -> Option<Self> {
         let scraping = backend.scraping().filter(|all| !all.targets.by_key.is_empty())?;
         let gaps = Self { group, backend, turn_ms, scraping, known: BTreeMap::new() };
@@ -164,9 +166,9 @@ impl<'a, B: Backend> Gaps<'a, B> {
         self.backend.rules().edits(&self.group.tenant, &rule.source.name).changed_ms
     }
 
-    /// Whether the rule and a scrape job were both edited so recently that the metric of `source`
-    /// may be new. Because of the query offset, the rule then reads a time before the first scrape,
-    /// where `absent()` would fire falsely.
+    /// Whether the rule and a scrape job were both edited so recently that the metric which the
+    /// selector `source` reads may be new. Because of the query offset, the rule then reads a time
+    /// before the first scrape, where `absent()` would fire falsely.
     fn may_precede_input(&self, rule: &CompiledRule, source: &Source) -> bool {
         let edited_ms = self.edited_ms(rule);
         let both_ms = edited_ms.zip(self.scraping.changed_ms).map(|(rule, jobs)| rule.min(jobs));
@@ -188,15 +190,16 @@ impl<'a, B: Backend> Gaps<'a, B> {
     }
 
     /// Finds out how missed scrapes affect a rule. `may_resolve` says whether the rule has firing
-    /// alerts; only then are its ranges checked for [`Doubt::Incomplete`].
+    /// alerts. Only then does it also check whether range selectors lack some of their samples
+    /// ([`Doubt::Incomplete`]), which could resolve an alert falsely.
     pub(super) async fn doubts(
         &mut self,
         rule: &Arc<CompiledRule>,
         may_resolve: bool,
     ) -> Result<Doubts, RuleError> {
         match Box::pin(self.find_doubts(rule, may_resolve)).await {
-            // These extra queries may exceed a limit that the rule's own query is within. The rule
-            // then runs without the check.
+            // The queries that look for missed scrapes may exceed a limit that the rule's own query
+            // is within. The rule then runs without this check.
             Err(error) if !error.is_transient() => Ok(Doubts::default()),
             outcome => outcome,
         }
@@ -211,8 +214,8 @@ impl<'a, B: Backend> Gaps<'a, B> {
         let mut doubts = Doubts::default();
 
         for source in sources(self.group, rule, time_ms, &self.backend.rules()) {
-            // A selector with such a large `offset` reaches the gap only after the checks have
-            // ended.
+            // A selector with such a large `offset` reads the time of the missed scrapes only after
+            // rules have stopped checking for them, so it is skipped.
             if source.offset_ms > INCOMPLETE_MS_MAX {
                 continue;
             }
@@ -247,8 +250,9 @@ impl<'a, B: Backend> Gaps<'a, B> {
         Ok(doubts)
     }
 
-    /// Finds the targets that lack scrapes at the time of `source`. If `reach_ms` is not zero, it
-    /// also finds those that lack too many scrapes within that range ([`Doubt::Incomplete`]).
+    /// Finds the targets whose latest scrapes are missing at the time that the selector `source`
+    /// reads. If `reach_ms` is not zero, it also finds those that lack too many scrapes in the
+    /// `reach_ms` before that time ([`Doubt::Incomplete`]).
     async fn lacking(&mut self, source: &Source, reach_ms: i64) -> Result<Lacking<'a>, RuleError> {
         let time_ms = source.time_ms;
         let window = source.window();
@@ -291,9 +295,9 @@ impl<'a, B: Backend> Gaps<'a, B> {
                     lacking.add(former_key, target, Doubt::Unscraped, age_ms);
                 }
 
-                // Write relabeling may drop the target's `up`. The gap is then assumed to last
-                // until the target should have been scraped, and the selector's series are checked
-                // later.
+                // The relabeling that the node applies to all writes may drop the target's `up`, so
+                // its absence proves nothing. Scrapes are then assumed to be missing until the
+                // target should have been scraped, and the selector's series are checked later.
                 let needs_two = window.growth_range_ms > 0;
                 let scraped_by_ms = if needs_two { second_by_ms } else { first_by_ms };
                 if target.may_lack_up && time_ms < scraped_by_ms.max(complete_by_ms) {
@@ -305,7 +309,8 @@ impl<'a, B: Backend> Gaps<'a, B> {
                 continue;
             };
 
-            // A reload may have shortened the interval.
+            // A configuration reload may have shortened the scrape interval, so for times before
+            // the reload the previous interval applies.
             let interval_at = |time_ms: i64| match time_ms < self.backend.start_ms() + since_ms {
                 true => interval_ms.max(target.previous_interval_ms).max(1),
                 false => interval_ms.max(1),
@@ -349,11 +354,11 @@ impl<'a, B: Backend> Gaps<'a, B> {
         Ok(lacking)
     }
 
-    /// Whether a selector that matches no series should wait for the first scrape of `target`.
-    /// Waiting has a price: `up == 0 unless maintenance` would be delayed by every new target,
-    /// although none has `maintenance`. So a selector that names no `job` or `instance` waits only
-    /// for a limited time, and not at all if its rule had been running long before the job was
-    /// added.
+    /// Whether a rule whose selector `source` matches no series should wait for the first scrape of
+    /// `target`. Waiting has a price: `up == 0 unless maintenance` would be delayed by every new
+    /// target, although none has `maintenance`. So a selector that names no `job` or `instance`
+    /// waits only for a limited time, and not at all if its rule had been running long before the
+    /// job was added.
     fn is_awaited(&self, target: &Target, source: &Source, edited_ms: Option<i64>) -> bool {
         let is_named =
             ["job", "instance"].iter().any(|of| value_of(source.selector(), of).is_some());
@@ -363,9 +368,10 @@ impl<'a, B: Backend> Gaps<'a, B> {
         source.offset_ms == 0 && !source.is_recorded && (is_named || is_recent && !has_run_without)
     }
 
-    /// Whether the selector should wait for one of the never scraped (`unknown`) targets: the
-    /// target's labels fit the selector, and the selector had no series before. If the rule was
-    /// just edited (`is_edited`), it waits even if other targets have series.
+    /// Whether the selector `source` may lack series because the `unknown` targets have never been
+    /// scraped: the labels of such a target fit the selector, and the selector had no series
+    /// before. If the rule was just edited (`is_edited`), this holds even if other targets have
+    /// series.
     async fn may_lack_series(
         &self,
         source: &Source,
@@ -402,8 +408,8 @@ impl<'a, B: Backend> Gaps<'a, B> {
         Ok(false)
     }
 
-    /// Finds out which of the `lacking` targets have series for the selector, and returns the
-    /// doubts about those series.
+    /// Finds out which series of the selector `source` come from targets with missed scrapes
+    /// (`lacking`). Returns how unreliable the series of each job and instance are.
     async fn of_series(
         &self,
         source: &Source,
@@ -414,8 +420,8 @@ impl<'a, B: Backend> Gaps<'a, B> {
         let range_ms = lacking.age_ms_max + self.group.settings.lookback_ms;
         let all = self.series(source, range_ms, source.time_ms).await?;
 
-        // A series with a newer sample than the last scrape of the unscraped targets cannot come
-        // from those targets. Some other sender writes it.
+        // A series with a newer sample than the last scrape of the targets with missed scrapes
+        // cannot come from those targets. Something else writes it, such as a remote write client.
         let current = match lacking.renaming_age_ms_min {
             Some(age_ms) => self.series(source, age_ms.max(1), source.time_ms).await?,
             None => Vec::new(),
@@ -428,8 +434,8 @@ impl<'a, B: Backend> Gaps<'a, B> {
             self.backend.pause().await;
             for Element { labels, .. } in some {
                 let own = key_of(labels);
-                // If relabeling drops `instance`, the series of several targets share their job's
-                // key.
+                // If metric relabeling drops `instance`, the series of several targets cannot be
+                // told apart, and are looked up by their `job` alone.
                 let of_job = lacking.of_renaming_job.get(&own).copied();
                 let of_former = lacking.by_key.get(&job_key(labels)).copied().unwrap_or_default();
                 let doubt = match targets.find(labels) {
@@ -452,7 +458,8 @@ impl<'a, B: Backend> Gaps<'a, B> {
         Ok(doubts)
     }
 
-    /// The jobs and instances that have a sample for the selector in a window.
+    /// The jobs and instances that have a sample for the selector `source` in the `range_ms` up to
+    /// `time_ms`.
     async fn series(
         &self,
         source: &Source,
@@ -483,7 +490,8 @@ impl<'a, B: Backend> Gaps<'a, B> {
 
     /// Runs `aggregation by (job, instance) (function(up[range_ms]))`, and caches the result. It
     /// aggregates because a target has several `up` series if a reload has changed its other
-    /// labels. Targets that no longer exist are reported under the key of their job.
+    /// labels. Values are keyed by a hash of `job` and `instance`, or of `job` alone for targets
+    /// that no longer exist.
     async fn of_up(
         &mut self,
         [aggregation, function]: [&str; 2],

@@ -47,7 +47,8 @@ pub(super) async fn results_of(
     Ok(BTreeSet::from_iter(evaluator.identities(&rule, &elements).await?))
 }
 
-/// Indexes `alerts` by the hash of the labels with which they are sent: [`Backend::sent_identity`].
+/// Indexes `alerts` by the hash of the labels with which they reach Alertmanager, after external
+/// labels and relabeling ([`Backend::sent_identity`]).
 pub(super) async fn by_identity<'a>(
     alerts: impl Iterator<Item = &'a Labels>,
     backend: &impl Backend,
@@ -136,8 +137,9 @@ async fn check_other_groups(
     let stored = reader.range(&selector, now_ms - group.tolerance_ms(), now_ms).await?;
 
     let changed_ms = backend.rules().edits(&group.tenant, &rule.source.name).changed_ms;
-    // A repeated resolution could end an alert that another rule has just begun to fire, and has
-    // not stored yet. So before a repetition, the other rules are run even if they have no samples.
+    // A resolution that is sent again could end an alert that another rule has just begun to fire,
+    // and has not stored yet. So before resending one, the other rules of this name are run even if
+    // they have no samples in `ALERTS`.
     let is_repeat = rule
         .state
         .borrow_mut()
@@ -163,8 +165,8 @@ async fn check_other_groups(
             }
         }
 
-        // A rule that has just moved to this group has samples only at the evaluation times of its
-        // previous group, so `fired_ms` misses them.
+        // A rule that has just moved to the group being checked has samples only at the evaluation
+        // times of its previous group, so `fired_ms` misses them.
         let is_new = changed_ms > Some(backend.now_ms() - 2 * grid.interval_ms());
         let may_fire_unseen = is_new || runs_all;
         if fired_ms.is_empty() && !may_fire_unseen || runs == NAMESAKES_MAX {
@@ -178,10 +180,10 @@ async fn check_other_groups(
             None => Doubts::default(),
         };
 
-        // The other rule's latest evaluation may not be stored yet. Its previous evaluation counts
-        // as evidence only if its `keep_firing_for` is longer than this rule's. If both rules
-        // accepted that evidence, each would wait for the other, and neither would send the
-        // resolution.
+        // The other rule's latest evaluation may not be stored yet. Its previous evaluation shows
+        // that it still fires the alert only if its `keep_firing_for` is longer than this rule's.
+        // If both rules relied on each other's previous evaluation, each would wait for the other,
+        // and neither would send the resolution.
         let keep_ms = other.rule().source.keep_firing_for_ms;
         let is_longer = keep_ms > rule.source.keep_firing_for_ms;
         let current_ms = sample_ms - if is_longer { grid.interval_ms() } else { 0 };

@@ -25,14 +25,16 @@ impl Origin {
         }
     }
 
-    /// The key of the element's target, if the element depends only on that target's series of a
-    /// selector. `combined` says whether the query mixes the series of several jobs or instances.
+    /// The hash of the `job` and `instance` of this element of a query result, if the element
+    /// depends only on that one scrape target's series of a selector. `combined` says whether the
+    /// query mixes the selector's series of several jobs or instances.
     pub(super) fn target(self, combined: Combined) -> Option<u64> {
         self.both.filter(|_| combined == Combined::default())
     }
 
-    /// The key of the element's job, if the query does not mix the selector's series across jobs.
-    /// Otherwise the key of its instance, if the query does not mix them across instances.
+    /// The hash of the `job` of this element of a query result, if the query does not mix a
+    /// selector's series across jobs. Otherwise the hash of its `instance`, if the query does not
+    /// mix them across instances.
     pub(super) fn job_or_instance(self, combined: Combined) -> Option<u64> {
         self.job.filter(|_| !combined.jobs).or(self.instance.filter(|_| !combined.instances))
     }

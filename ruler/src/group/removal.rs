@@ -14,8 +14,8 @@ use super::rule::ActiveRule;
 use super::{Backend, BackendError, Definition};
 use crate::limits::NAMESAKES_MAX;
 
-/// Resolves the alerts of the `removed` rules and marks their series stale, unless another rule
-/// continues them. `remaining` are the rules that the group still has.
+/// Resolves the alerts of the `removed` rules and marks their series stale, except those that
+/// another rule also produces. `remaining` are the rules that the group still has.
 pub(super) async fn end_rules(
     group: &Definition,
     removed: &[Rc<ActiveRule>],
@@ -49,7 +49,8 @@ pub(super) async fn end_rules(
     written
 }
 
-/// Forgets the alerts and series of a removed rule that another rule continues.
+/// Makes the removed `rule` forget the alerts and series that another rule of the same name also
+/// produces, so that they are neither resolved nor marked stale.
 async fn hand_over(group: &Definition, rule: &ActiveRule, sample_ms: i64, backend: &impl Backend) {
     let mut others = Vec::from_iter(backend.rules().namesakes(&group.tenant, rule).cloned());
     others.sort_by_key(|one| {
@@ -57,8 +58,9 @@ async fn hand_over(group: &Definition, rule: &ActiveRule, sample_ms: i64, backen
     });
     others.truncate(NAMESAKES_MAX);
 
-    // A rule that takes over restores alerts by evaluating at these same two times: the last
-    // evaluation, and now. It also resolves the alerts that have ended in between.
+    // The rule that takes over restores alerts by running its query at two times: the removed
+    // rule's last evaluation, and now. It also resolves the alerts that have ended in between. So
+    // the same two times are checked here.
     let last_turn_ms = rule.state.borrow().newest_ms.filter(|_| !rule.is_recording());
     let times_ms = [last_turn_ms.map(|ms| ms - group.offset_ms), Some(sample_ms)];
     for other in others {

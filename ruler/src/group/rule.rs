@@ -58,7 +58,8 @@ pub(super) struct RuleState {
 }
 
 impl RuleState {
-    /// Brings the tenant's account up to date after a change of the alerts or series.
+    /// Updates how much of the tenant's memory limit this rule uses. Call it after a change of the
+    /// rule's alerts or series.
     pub(super) fn update_memory(&mut self) {
         self.memory.set(self.alerts.shrink() + self.series.shrink() + self.removed_bytes);
     }
@@ -145,8 +146,8 @@ impl ActiveRule {
         Rc::ptr_eq(&self.state, &other.state)
     }
 
-    /// Sends the alerts that are due in slices, yielding in between, for as long as `may_send`
-    /// holds.
+    /// Sends the alerts that are due in batches, yielding between batches, for as long as
+    /// `may_send` holds.
     pub(super) async fn send_due(
         &self,
         status: Status,
@@ -205,7 +206,7 @@ impl ActiveRule {
         }
     }
 
-    /// The status without the alerts.
+    /// The rule's status for the rules API, without the list of its alerts.
     pub(super) fn status(&self) -> RuleStatus {
         let state = self.state.borrow();
         let mut status = RuleStatus::unknown(&self.source, &self.query);

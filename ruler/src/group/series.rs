@@ -64,8 +64,8 @@ impl LiveSeries {
         self.ended(time_ms).map(move |(labels, _)| Sample::stale(labels, time_ms))
     }
 
-    /// For an evaluation at `time_ms` that runs after later ones: stale markers for the series that
-    /// those later evaluations had, but that `result` lacks.
+    /// For an evaluation at `time_ms` that runs after evaluations with later timestamps: stale
+    /// markers for the series that those evaluations had, but that `result` lacks.
     pub(super) fn markers_of_later(&self, time_ms: i64, result: &[Sample]) -> Vec<Sample> {
         let present: BTreeSet<_> = result.iter().map(|sample| &sample.labels).collect();
         self.ended(i64::MAX)
@@ -84,10 +84,10 @@ impl LiveSeries {
     /// Additional stale markers for ended series whose last stored sample is older than the
     /// lookback.
     ///
-    /// A restore detects a marker by an instant query that finds nothing although a sample is
-    /// within the lookback. With a lookback of 5 minutes, a marker 10 minutes after the last sample
-    /// cannot be detected, and the next leader would restore a resolved alert. So another marker is
-    /// written 1 ms before the lookback ends.
+    /// A node that restores the group's state detects a marker by an instant query that finds
+    /// nothing although a sample is within the lookback. With a lookback of 5 minutes, a marker 10
+    /// minutes after the last sample cannot be detected, and that node would restore a resolved
+    /// alert. So another marker is written 1 ms before the lookback ends.
     pub(super) fn backdated_markers(
         &self,
         time_ms: i64,

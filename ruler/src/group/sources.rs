@@ -60,8 +60,8 @@ impl Source {
 }
 
 /// All selectors on which a rule's query at `time_ms` depends, directly or through recording rules.
-/// For `avg_over_time(r[10m])`, where `r` records `rate(x[5m])`, they are `r` itself, and `x` at
-/// the time of the last sample of `r` with a reach of 15 minutes.
+/// For `avg_over_time(r[10m])`, where `r` records `rate(x[5m])`, they are `r` itself, and `x` over
+/// the 15 minutes up to the last sample of `r`.
 pub(super) fn sources(
     group: &Definition,
     rule: &Arc<CompiledRule>,
@@ -69,8 +69,9 @@ pub(super) fn sources(
     index: &RuleIndex,
 ) -> Vec<Source> {
     let mut found = Vec::new();
-    // For each visited rule, the longest reach and the widest aggregation so far. A rule is visited
-    // again only if one of them grows, and `visits_left` ends any cycle of rules.
+    // For each visited rule, the longest total range through which it is read so far, and whether
+    // its series get aggregated across jobs or instances. A rule is visited again only if one of
+    // those grows, and `visits_left` ends any cycle of rules.
     let mut visited = BTreeMap::from([(Arc::as_ptr(rule), (i64::MAX, Combined::ALL))]);
     let mut visits_left = SOURCE_RULES_MAX;
     let mut open = vec![(Arc::clone(rule), time_ms, Readers::default())];
@@ -117,7 +118,8 @@ pub(super) fn sources(
     found
 }
 
-/// The time of the last sample of `recorder` that a query of `reader` at `time_ms` is sure to find.
+/// The time of the last sample of the recording rule `recorder` that is sure to be written when the
+/// rule `reader` queries `time_ms`.
 fn last_sample_ms(
     group: &Definition,
     recorder: &IndexedRule,

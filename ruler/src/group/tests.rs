@@ -150,8 +150,9 @@ impl World {
         self.memory.load(line, START_MS - Settings::default().query_offset_ms, MINUTE).unwrap();
     }
 
-    /// Evaluates `turns`, and returns the notifications that were sent. For example, `2+A` means
-    /// that alert A was sent as firing in turn 2, and `3-A` that it was sent as resolved in turn 3.
+    /// Runs the evaluations with the numbers in `turns`, and returns the notifications that were
+    /// sent. For example, `2+A` means that alert A was sent as firing in evaluation 2, and `3-A`
+    /// that it was sent as resolved in evaluation 3.
     fn run(&self, group: &GroupState, turns: Range<i64>) -> String {
         let mut sent = Vec::new();
         for turn in turns {
@@ -165,7 +166,8 @@ impl World {
         sent.join(" ")
     }
 
-    /// The values that `expr` gives right after each turn, with `_` for an empty result.
+    /// The values that `expr` gives right after each of the evaluations numbered `turns`, with `_`
+    /// for an empty result.
     fn values(&self, expr: &str, group: &GroupState, turns: Range<i64>) -> String {
         let values = turns.map(|turn| {
             let value = self.memory.evaluate(expr, at(group, turn) - group.definition().offset_ms);

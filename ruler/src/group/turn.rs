@@ -117,10 +117,11 @@ impl<'a, B: Backend> Turn<'a, B> {
                 continue;
             }
 
-            // In a backfill, the last recording rule runs only if no earlier rule was unavailable,
-            // because a new leader looks for missed evaluations only in the last rule's series. If
-            // that series got its sample for 120 s while an earlier rule failed, a new leader would
-            // take 120 s for complete, and the earlier rule's gap would stay.
+            // In a backfill, the last recording rule runs only if no earlier rule has failed with a
+            // transient error, because a node that takes over the group looks for missed
+            // evaluations only in the last rule's series. If that series got its sample for 120 s
+            // while an earlier rule failed, that node would take 120 s for complete, and the
+            // earlier rule's gap would stay.
             if self.mode == Mode::Fill && last == Some(index) {
                 self.flush().await;
                 if !self.unavailable.is_empty() {
@@ -166,8 +167,8 @@ impl<'a, B: Backend> Turn<'a, B> {
         self.time_ms + late_ms - late_ms % self.group.grid.interval_ms()
     }
 
-    /// The name and the lag of the rule's worst incomplete input, among the results of other rules
-    /// in this group or in other groups.
+    /// Among the results of other rules that `rule` reads, in this group or another, the one that
+    /// is most behind. Returns its name, and whether it has a gap to backfill or is outdated.
     fn late_input(&self, rule: &'a ActiveRule) -> Option<(&'a str, Lag)> {
         let of_others = self.backend.late_inputs().and_then(|all| all.of(rule.query_hash));
         let of_others = of_others.map(|input| (input.producer.source.name.as_str(), input.lag));
@@ -179,7 +180,8 @@ impl<'a, B: Backend> Turn<'a, B> {
             .reduce(|worst, one| if one.1.is_worse_than(worst.1) { one } else { worst })
     }
 
-    /// Whether the inputs of a rule are known to be complete, so that its query may run early.
+    /// Whether the series that a rule reads are known to be complete, so that its query may run
+    /// early, concurrently with those of the rules before it.
     fn is_ready(&self, rule: &'a ActiveRule) -> bool {
         self.is_live()
             && self.gaps.is_none()
@@ -198,8 +200,8 @@ impl<'a, B: Backend> Turn<'a, B> {
         self.skip(rule, RuleError::AwaitedInput(input.to_owned())).await;
     }
 
-    /// Skips a rule. In a regular evaluation, `why` shows as the rule's last error, and its firing
-    /// alerts are still resent.
+    /// Skips a rule. In a regular evaluation, as opposed to a backfill, `why` shows as the rule's
+    /// last error, and its firing alerts are still resent.
     async fn skip(&self, rule: &ActiveRule, why: RuleError) {
         if self.is_live() {
             rule.state.borrow_mut().error = Some(why);
@@ -319,9 +321,10 @@ impl<'a, B: Backend> Turn<'a, B> {
             rule.state.borrow_mut().outdated_hops = hops;
         }
 
-        // An input was not recorded in this evaluation, so the rule would compute from the input's
-        // previous value, and might overwrite a correct sample. It writes nothing instead: the gap
-        // shows a later leader that this evaluation must be backfilled.
+        // A recording rule whose result this rule reads has failed in this evaluation. This rule
+        // would compute from the previous value, and might overwrite a correct sample. It writes
+        // nothing instead: the gap shows a node that takes over the group that this evaluation must
+        // be backfilled.
         let unavailable = rule.inputs.names().find(|name| self.unavailable.contains(name));
         if let Some(name) = unavailable.filter(|_| rule.is_recording()) {
             self.note_unrecorded(rule);
@@ -366,7 +369,7 @@ impl<'a, B: Backend> Turn<'a, B> {
         }
 
         // Writing stale markers frees the memory of their series, so it is allowed even if the
-        // tenant exceeds its share.
+        // tenant exceeds its memory limit.
         let mut memory = evaluator.memory;
         memory.set(memory.bytes() + series_bytes(&samples[results..]));
 
@@ -384,7 +387,9 @@ impl<'a, B: Backend> Turn<'a, B> {
         Ok(Output { rule, samples, warning, is_late, memory })
     }
 
-    /// Remembers the series of a result, for their stale markers.
+    /// Remembers the series in a rule's result, so that they get stale markers when they end. That
+    /// is skipped if `is_late`, which means a backfill for a time before the rule's newest
+    /// evaluation.
     async fn note_series(&mut self, rule: &ActiveRule, samples: &[Sample], is_late: bool) {
         if !is_late {
             let mut state = rule.state.borrow_mut();
@@ -435,8 +440,8 @@ impl<'a, B: Backend> Turn<'a, B> {
         let count = rule.state.borrow().alerts.count_after(&result, keep_ms, self.time_ms);
         evaluator.check_limit(rule, count)?;
 
-        // If another node may have led the group since the last result, the notifier may have
-        // dropped this node's notifications. So all alerts are sent again.
+        // If another node may have evaluated the group since this rule's last result, this node may
+        // have dropped its queued notifications as outdated. So all alerts are sent again.
         if self.backend.may_be_replaced(rule.state.borrow().alerts.next_turn_ms(self.group)) {
             rule.state.borrow_mut().alerts.mark_unsent();
         }
@@ -464,9 +469,9 @@ impl<'a, B: Backend> Turn<'a, B> {
         }
     }
 
-    /// The stale markers for a backfilled evaluation whose successors have run already. The rule's
-    /// state describes only the newest evaluation, so the results just before and after this one
-    /// are read from storage. No marker overwrites a sample.
+    /// The stale markers for an evaluation that is backfilled after later evaluations have run. The
+    /// rule's state describes only the newest evaluation, so the results just before and after this
+    /// one are read from storage. No marker overwrites a sample.
     async fn late_markers(
         &self,
         rule: &ActiveRule,
@@ -492,7 +497,7 @@ impl<'a, B: Backend> Turn<'a, B> {
             markers.extend(ended.into_iter().map(|labels| Sample::stale(labels.clone(), this_ms)));
         }
 
-        // If the next evaluation is missing too, a series that the rule still produces today is
+        // If the next evaluation is missing too, a series that is in the rule's newest result is
         // assumed to continue, and gets no marker.
         let next = stored_at(next_ms);
         let state = rule.state.borrow();
@@ -626,7 +631,8 @@ async fn backdate_markers<'a>(
         markers.extend(state.series.backdated_markers(sample_ms, group.settings.lookback_ms));
     }
 
-    // The namespace may reject samples this old, which is no fault of the rules.
+    // The error is ignored: storage may reject stale markers this old, which is no fault of the
+    // rules.
     let _ = write(backend, &markers).await;
 }
 

@@ -33,8 +33,8 @@ pub(super) struct Missed {
 }
 
 impl Missed {
-    /// Adds missed evaluations. From now on, all that are missed so far count as missed by an
-    /// outage.
+    /// Queues missed evaluations for backfilling. All queued evaluations, including those queued
+    /// before, then count as missed by all rules because of an outage.
     pub(super) fn add_skipped(&mut self, turns_ms: impl IntoIterator<Item = i64>) {
         self.turns_ms.extend(turns_ms);
         self.skipped_ms = self.turns_ms.last().copied();
@@ -43,8 +43,8 @@ impl Missed {
     /// The first evaluation that all rules have missed in an outage, and that is not backfilled
     /// yet. Groups that read this group's results wait for it.
     pub(super) fn first_skipped_ms(&self, next_ms: i64) -> Option<i64> {
-        // A group that needs its whole interval to evaluate never has time to backfill. So its
-        // readers stop waiting for an outage that is long past.
+        // A group that needs its whole interval to evaluate never has time to backfill. So the
+        // groups that read its results stop waiting for an outage that is long past.
         let last_ms = self.skipped_ms.filter(|ms| next_ms - ms < INPUT_WAIT_MS_MAX)?;
         self.turns_ms.range(self.partly_filled_ms + 1..).next().copied().filter(|ms| *ms <= last_ms)
     }
@@ -60,7 +60,9 @@ impl Missed {
         }
     }
 
-    /// Pauses backfilling after an evaluation in which a recording rule was unavailable.
+    /// Pauses backfilling after an evaluation in which a recording rule failed with a transient
+    /// error. Counts how often that has happened in a row while the node was not cut off from the
+    /// cluster.
     pub(super) fn pause(&mut self, is_cut_off: bool) {
         let partial_turns = match self.filling {
             _ if is_cut_off => 0,

@@ -63,8 +63,8 @@ impl Group {
         }
     }
 
-    /// Expects a turn at `seconds` that runs without delay, ends with `outcome`, and is followed by
-    /// `then`.
+    /// Expects an evaluation at `seconds` that runs without delay, ends with `outcome`, and is
+    /// followed by the action `then`.
     #[track_caller]
     fn expect_turn(&mut self, seconds: i64, outcome: Outcome, then: Action) {
         self.expect(&[

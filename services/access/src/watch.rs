@@ -64,7 +64,8 @@ impl fmt::Debug for Key {
 }
 
 impl WebFile {
-    /// Reads the file before the cores start.
+    /// Reads the web configuration file and its certificates at startup, before the worker threads
+    /// run. Blocks.
     pub fn open(path: &Path) -> Result<Self, WebError> {
         let read = |path: &Path| blocking::read_file(path, FILE_BYTES_MAX as u64);
         let text = read(path)?;
@@ -78,7 +79,7 @@ impl WebFile {
         Ok(Self { path: path.to_owned(), loaded: Loaded { contents, rules }, key, tls })
     }
 
-    /// The rules at startup.
+    /// The authentication and TLS rules that were loaded at startup.
     #[must_use]
     pub const fn rules(&self) -> &Arc<Rules> {
         &self.loaded.rules
@@ -95,7 +96,8 @@ impl WebFile {
         self.key.0
     }
 
-    /// Polls the files until `stop` closes, and passes new rules to `set`.
+    /// Polls the web configuration file and its certificates until `stop` closes, and passes
+    /// changed authentication and TLS rules to `set`.
     pub async fn watch(self, access: &Access, stop: &Gate, set: impl AsyncFn(Arc<Rules>)) {
         let watched = WatchedFile::new(self.loaded.contents.clone());
         let current = RefCell::new(self.loaded.clone());
@@ -142,7 +144,8 @@ impl Loaded {
         Ok(Contents { text, named })
     }
 
-    /// The rules of changed files, unless they would remove a protection.
+    /// Builds the authentication and TLS rules from the changed `contents` of the web
+    /// configuration. Fails if they would remove a protection that the current rules have.
     fn next_rules(&self, path: &Path, contents: &Contents) -> Result<Arc<Rules>, WebError> {
         let config = parse(path, &contents.text)?;
         reload::check(&self.rules.config, &config)?;

@@ -141,10 +141,13 @@ pub enum Undecided {
 /// Deduplicates the HA pairs in a write that the node makes itself, such as a scrape, in the same
 /// way as in a client's request.
 pub trait Deduplicator {
-    /// See [`m3_coordinator::Protocol::inspects`].
+    /// Whether [`Self::deduplicate`] needs the labels of this write. See
+    /// [`m3_coordinator::Protocol::inspects`].
     fn inspects(&self, ingest: &Ingest<'_>, rewrite: &Rewrite<'_>, senders: &[Sender]) -> bool;
 
-    /// See [`m3_coordinator::Protocol::deduplicate`] and [`Admission::skips_undecided`].
+    /// Removes from `batch` the samples that relabeling drops, and those of HA replicas that are
+    /// not elected. See [`m3_coordinator::Protocol::deduplicate`] and
+    /// [`Admission::skips_undecided`].
     fn deduplicate<'a>(
         &'a self,
         write: (&Ingest<'_>, &'a Rewrite<'_>),
@@ -154,7 +157,7 @@ pub trait Deduplicator {
         skips_undecided: bool,
     ) -> BoxFuture<'a, Result<Removed, Undecided>>;
 
-    /// Adds the samples that a finished write has dropped to the counters.
+    /// Adds the samples that deduplication has `removed` from a finished write to the counters.
     fn count(&self, removed: &Removed);
 }
 
@@ -183,7 +186,8 @@ impl Pairs {
         self.stats.get()
     }
 
-    /// Counts the samples of a request.
+    /// Adds a request's samples to two counters: those that were dropped because their HA replica
+    /// is not elected, and those that belong to no HA pair.
     pub fn note(&self, removed: &Removed) {
         let mut stats = self.stats.get();
         stats.deduplicated += removed.not_elected;
@@ -191,8 +195,9 @@ impl Pairs {
         self.stats.set(stats);
     }
 
-    /// Decides which samples of a request are stored. `ask` sends a claim to core 0 and returns its
-    /// decision.
+    /// Decides which samples of a write request are stored: those for whose time their HA replica
+    /// is elected. If this core's copy of the election cannot tell, `ask` requests the election
+    /// from core 0, which manages all elections.
     pub async fn judge(
         &self,
         (senders, samples): (&[Sender], impl Iterator<Item = SampleTime>),
@@ -238,7 +243,9 @@ impl Pairs {
         Ok(verdicts)
     }
 
-    /// What this core knows of a sender.
+    /// What this core's copy of the HA elections says about `sender`, one replica in a write
+    /// request: whether it is elected for its samples, whether it is sending a backlog, and the
+    /// current time by its clock.
     fn look_up(&self, sender: &Sender, now: Timestamp) -> Seen {
         let Replica { pair, name } = &*sender.replica;
         let now_ms = now.to_ms();
@@ -280,9 +287,9 @@ impl Pairs {
             return;
         };
 
-        // A replica without a backlog has scraped these old samples during its own term. The
-        // previously elected replica either never saw them, or sent them with the same timestamps,
-        // so storing them adds no duplicates.
+        // A replica that is not sending a backlog has scraped these old samples while it was
+        // elected. The previously elected replica either never saw them, or sent them with the same
+        // timestamps, so storing them adds no duplicates.
         let recent = time(present_ms - self.timing.timeout_ms());
         if seen.is_caught_up && term.start <= recent {
             elected.push(Timestamp(i64::MIN)..recent);
@@ -290,7 +297,9 @@ impl Pairs {
         elected.extend(seen.horizon_ms.map(|ms| time(ms + 1)..Timestamp(i64::MAX)));
     }
 
-    /// Has core 0 decide a claim. Returns the times for which the replica is elected.
+    /// Asks core 0, which manages the HA elections, to elect `replica` for the time range of its
+    /// samples (`claim`). Returns the times for which the replica is elected. Samples that are too
+    /// far in the future or exceed a limit are added to `rejected`.
     async fn claim(
         &self,
         replica @ Replica { pair, name }: &Replica,
@@ -395,7 +404,8 @@ struct SenderTimes {
     ahead: (u64, Timestamp),
 }
 
-/// The claim of each sender. Samples outside `accepted` claim nothing, since they are not stored.
+/// For each HA replica in `senders`, the time range of its samples, for which it asks to be
+/// elected. Samples outside `accepted` do not count, since they are not stored.
 fn claims_of(
     (senders, seen, samples): (&[Sender], &[Seen], impl Iterator<Item = SampleTime>),
     accepted: Range<Timestamp>,

@@ -125,8 +125,8 @@ fn service_name_of(object: &Object) -> &str {
 }
 
 impl Group {
-    /// Builds the group of `object`. `find` looks up the objects that it refers to, by kind and
-    /// [`Name`].
+    /// Builds the target group of the Kubernetes `object`. `find` looks up the objects that it
+    /// refers to, by kind and [`Name`].
     pub fn new(
         object: Arc<Object>,
         attached: Attached,

@@ -101,7 +101,8 @@ impl Reader {
         }
     }
 
-    /// Reads the next piece of the response.
+    /// Parses the next bytes of a Kubernetes list or watch response, and returns the objects that
+    /// they complete.
     pub fn read(&mut self, bytes: &[u8]) -> Result<Batch, ResponseError> {
         let objects_depth = if self.is_watch { 0 } else { ITEMS_DEPTH };
         let mut batch = Batch::default();

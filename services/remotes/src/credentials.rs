@@ -209,7 +209,8 @@ pub async fn prepare(connection: &Connection) -> Result<(), CredentialsError> {
     result
 }
 
-/// Validates the files that `connection` names, before the cores start.
+/// Validates the secret and certificate files that `connection` names. It blocks, so call it before
+/// the worker threads start.
 pub fn check(connection: &Connection) -> Result<(), CredentialsError> {
     let mut files = Files::default();
     for path in connection.paths() {

@@ -137,7 +137,7 @@ impl Endpoint {
         Self { servers, preferred: Cell::new(0), credentials }
     }
 
-    /// The URL of its first server.
+    /// The URL of the first of this endpoint's servers.
     #[must_use]
     pub fn url(&self) -> &Url {
         self.servers[0].url()
@@ -230,7 +230,7 @@ pub async fn short_body(response: &mut ClientResponse<'_>) -> Vec<u8> {
         while body.len() < SHORT_BODY_BYTES_MAX && response.read(&mut body).await.unwrap_or(false) {
         }
     };
-    // The status says enough without the body.
+    // A timeout is ignored, since the caller can make do with the HTTP status and a partial body.
     let _ = time::timeout(SHORT_BODY_TIMEOUT, read).await;
     body
 }

@@ -73,7 +73,8 @@ pub struct SiteError {
     error: CredentialsError,
 }
 
-/// Reads the files that remotes, targets and Alertmanagers name, so that a mistake shows early.
+/// Reads the secret and certificate files of remote sites, forwarding targets and Alertmanagers, so
+/// that a mistake shows early.
 pub fn check_files(Config { sites, ruler, .. }: &Config) -> Result<(), SiteError> {
     let alertmanagers = Vec::from_iter(ruler.alertmanagers().iter().map(|one| one.connection()));
     let numbers: Vec<_> = (1..=alertmanagers.len()).map(|number| number.to_string()).collect();
@@ -96,7 +97,8 @@ pub fn check_files(Config { sites, ruler, .. }: &Config) -> Result<(), SiteError
     })
 }
 
-/// One core's remotes; `None` if reads need neither a remote nor a filter.
+/// One core's clients for the other sites (data centers) that queries also read from. `None` if
+/// there are no such sites, and `coordinator.filter` has its defaults.
 #[must_use]
 pub fn remotes(sites: &SitesConfig, ha: &HaConfig) -> Option<Remotes> {
     let remote = |config: &RemoteConfig| {
@@ -145,7 +147,8 @@ pub fn forward_settings(config: &ForwardingConfig) -> ForwardSettings {
     }
 }
 
-/// One core's clients of the targets, in the order of the configuration.
+/// One core's HTTP clients for the servers to which writes are forwarded, in the order of the
+/// configuration.
 #[must_use]
 pub fn forward_clients(
     config: &ForwardingConfig,

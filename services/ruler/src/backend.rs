@@ -141,7 +141,8 @@ impl Environment {
         }
     }
 
-    /// The node's start by [`Self::now_ms`]. It changes only if that time jumps.
+    /// The Unix time at which the node started: the cluster's time ([`Self::now_ms`]) minus the
+    /// uptime. It changes only if the cluster's time jumps.
     pub(crate) fn start_ms(&self) -> i64 {
         self.now_ms() - self.outages.now_ms()
     }
@@ -378,8 +379,8 @@ impl<'a> GroupBackend<'a> {
         let source = Source { tenant: &self.id.tenant, has_pairs: false, skips_rules: true };
         let request = IngestRequest { source, ..IngestRequest::default() };
 
-        // A panic during a write may leave it half stored, so it must end the process. Other panics
-        // of a group are caught.
+        // A panic during a write may leave it half stored, so it must end the process. Panics
+        // elsewhere in the evaluation of a rule group are caught.
         let write = pin!(async {
             let outcome = self.env.core.coordinator.writer.ingest(request, &mut batch).await;
             outcome.map(|stored| stored.unwrap_or_else(|panicked| panic!("{panicked}")))
@@ -396,8 +397,9 @@ impl<'a> GroupBackend<'a> {
     }
 }
 
-/// The query options for reading back what the rules of this site have written. The limits on
-/// series and on the range of time are off; only the memory limit of queries applies.
+/// The query options for reading back what the node's or cluster's rules have written, such as
+/// `ALERTS`. The limits on series and on the range of time are off; only the memory limit of
+/// queries applies.
 fn state_fetch() -> FetchOptions {
     FetchOptions {
         series_max: Some(0),
@@ -412,7 +414,7 @@ fn shorten(error: &str) -> String {
     format!("{error:.ERROR_CHARS_MAX$}")
 }
 
-/// `None` if the samples do not fit.
+/// Converts `samples` to a write batch. `None` if they exceed the maximum size of a batch.
 fn to_batch(samples: &[Sample]) -> Option<WriteBatch> {
     let mut batch = WriteBatch::default();
     for sample in samples {

@@ -160,8 +160,9 @@ impl Manager {
         Ok(accepted(&Vec::from_iter(warnings.iter().map(ToString::to_string))))
     }
 
-    /// Parses a posted group. It first reserves memory for the parsing, and for rewriting the
-    /// group's namespace, which has `namespace_bytes` of YAML; it fails if the node has no room.
+    /// Parses a rule group that a client has posted. It first reserves memory for the parsing, and
+    /// for rewriting the group's rule namespace (as in Mimir), which has `namespace_bytes` of YAML.
+    /// It fails if the node has no room.
     async fn parse(&self, yaml: String, namespace_bytes: usize) -> Result<Parsed<Group>, ApiError> {
         let bytes_max = bytes_of(Share::RuleYaml, self.env.budget()).min(FILE_EXPANDED_BYTES_MAX);
         let may_have_aliases = yaml.contains('&') && yaml.contains('*');
@@ -182,7 +183,8 @@ impl Manager {
         .await
     }
 
-    /// Returns the text to store, if the group fits into its tenant's share of the memory.
+    /// Compiles `group`, and returns its YAML to store. Fails if the group does not fit into the
+    /// memory that `tenant` may use for rules. `replaced` is the group's previous version.
     async fn check_memory(
         &self,
         tenant: &Tenant,
@@ -193,7 +195,8 @@ impl Manager {
         let Usage { own_bytes, others_bytes } = Usage::of(tenant, documents);
         let share =
             owner_of(tenant).share(bytes_of(Share::RuleGroups, self.env.budget()), others_bytes);
-        // A tenant whose share has shrunk can still replace a group with a group that is no larger.
+        // A tenant whose memory limit has shrunk can still replace a group with one that is no
+        // larger.
         let bytes_max = share.saturating_sub(own_bytes) + replaced.map_or(0, |old| old.bytes);
 
         let loader = self.loader(tenant, share);
@@ -259,7 +262,8 @@ impl Manager {
         let present = || format!("the group has {rules} rules; divide it");
         limits.check(Limit::RulesPerGroup, rules as f64, present)?;
 
-        // A tenant above a lowered limit can still change its groups.
+        // The limit on the number of groups applies only to new groups, so a tenant above a lowered
+        // limit can still change its existing ones.
         let all = self.groups();
         if all.contains_key(id) {
             return Ok(());
@@ -270,7 +274,7 @@ impl Manager {
         limits.check(Limit::RuleGroups, (count + 1) as f64, present)
     }
 
-    /// The groups in force.
+    /// The rule groups that are currently loaded, of all tenants.
     pub fn groups(&self) -> Arc<Groups> {
         Arc::clone(&self.groups.borrow())
     }

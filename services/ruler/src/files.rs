@@ -156,7 +156,8 @@ impl Manager {
         Ok(())
     }
 
-    /// Keeps the cluster's files up to date with this node's.
+    /// Publishes this node's rule files to etcd, where the whole cluster reads them, whenever that
+    /// is needed. Returns at once on a standalone node.
     pub(crate) async fn share_files(&self) {
         if self.node.shared_store().is_none() {
             return;
@@ -166,21 +167,21 @@ impl Manager {
             let has_files =
                 || self.digest_of(FILES).is_some() || !self.files.borrow().texts.is_empty();
             self.wait_until(|| self.documents.borrow().is_some() && has_files()).await;
-            // An error shows as a problem, and the next round tries again.
+            // The node's status reports any error, and the next iteration tries again.
             let _ = self.publish_files().await;
             race(self.changed.notified(), time::tick(SHARE_EVERY)).await;
         }
     }
 
-    /// Whether the cluster has rule files, and `holds` is true for the ids of the nodes that have
-    /// published files.
+    /// Whether etcd holds rule files for the cluster, and `holds` is true for the list of ids of
+    /// the nodes that have published theirs.
     fn check_entries(&self, holds: impl Fn(&[String]) -> bool) -> bool {
         let documents = self.documents.borrow();
         documents.as_ref().and_then(|all| all.get(FILES)).is_some_and(|files| holds(&files.nodes))
     }
 
-    /// Deletes the cluster's rule files once no node has listed them as its own for
-    /// [`UNCLAIMED_KEPT_FOR`].
+    /// Deletes the cluster's rule files from etcd once no node has been registered there as having
+    /// rule files for [`UNCLAIMED_KEPT_FOR`].
     pub(crate) async fn delete_unclaimed_files(&self) {
         let is_unclaimed = || self.check_entries(<[String]>::is_empty);
         let delete = |document: &mut Document| {

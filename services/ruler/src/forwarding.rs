@@ -8,14 +8,16 @@ use m3_config::Config;
 use m3_metric::Labels;
 use m3_metric::labels::METRIC_NAME;
 
-/// A description of the problem, if the recorded `series` is forwarded although it lacks one of the
-/// external labels that identify this site.
+/// A warning if the recorded `series` is forwarded to another site (data center) although it lacks
+/// one of this site's external labels. It would collide there with the same rule's results from
+/// other sites.
 pub(crate) fn ambiguity(config: &Config, series: &Labels) -> Option<String> {
     let name = series.get(METRIC_NAME).filter(|name| !name.starts_with("ALERTS"))?;
     let (label, value) =
         config.external_labels.iter().find(|(label, _)| series.get(label).is_none())?;
 
-    // A target that this site also reads from is no problem, since both compute the same results.
+    // A forwarding target that this site's queries also read from is no problem, since both sites
+    // compute the same results.
     let sites = &config.sites;
     let is_read = |name: &str| sites.remotes.iter().any(|remote| remote.name == name);
     let target =
@@ -28,9 +30,9 @@ pub(crate) fn ambiguity(config: &Config, series: &Labels) -> Option<String> {
     ))
 }
 
-/// Logs a general warning if rule results are forwarded and no external labels are set. Without
-/// them the node cannot tell whether the target is a standby, which is fine, or a central site
-/// where the results of several sites collide.
+/// Logs a general warning if rule results are forwarded to another site (data center) and no
+/// external labels are set. Without them the node cannot tell whether the receiver is a standby,
+/// which is fine, or a central site where the results of several sites collide.
 pub(crate) fn warn_if_unlabeled(config: &Config) {
     // Targets from a Prometheus `remote_write` section get no warning: Prometheus would send the
     // same unlabeled results to them.

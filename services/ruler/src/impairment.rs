@@ -18,7 +18,9 @@ enum Impairment {
 }
 
 impl Manager {
-    /// Keeps [`Self::is_impaired`] current; never returns.
+    /// Keeps [`Self::is_impaired`] current: whether this node should leave its rule groups to other
+    /// nodes, because its memory is full, it cannot reach an Alertmanager that they reach, or it
+    /// lacks the Prometheus operator's configuration. Never returns.
     pub(crate) async fn watch_impairment(&self) {
         let mut impairment = None;
         let mut was_full = true;
@@ -75,8 +77,8 @@ impl Manager {
         }
     }
 
-    /// Returns an impairment if some peer reaches every Alertmanager that this node reaches, and
-    /// more.
+    /// Returns a reason to leave this node's rule groups to others if some peer reaches every
+    /// Alertmanager that this node reaches, and more.
     async fn compare_alertmanagers(&self) -> Option<Impairment> {
         let configured = self.entries.borrow().len();
         let own = self.env.notifier.probe(PROBE_WITHIN).await;
@@ -91,7 +93,8 @@ impl Manager {
             (theirs != own && theirs.is_superset(&own)).then_some(theirs)
         });
 
-        // The Alertmanager may have come back between the two probes.
+        // This node probes again, since the Alertmanager may have come back between its first probe
+        // and the peer's.
         let impairment = Impairment::Alertmanagers(wanted?);
         self.lasts(&impairment).await.then_some(impairment)
     }

@@ -54,9 +54,9 @@ impl Manager {
         let mut lags = GroupLags::new();
         let mut by_core = BTreeMap::<_, BTreeSet<_>>::new();
         for id in wanted {
-            // The caller takes this node for the group's leader, so it cannot reach the real
-            // leader. No lag is reported, or the caller would wait for as long as that partition
-            // lasts.
+            // Another node evaluates this group, so the caller asks here only because it cannot
+            // reach that node. The group's results are reported as up to date, or the caller would
+            // wait for as long as that partition lasts.
             if do_leaders_agree && self.leader_of(&id).is_some_and(|leader| *leader != *self.me()) {
                 lags.push((id, Lags::new()));
             } else {

@@ -78,7 +78,7 @@ impl Polled for Manager {
 }
 
 impl Manager {
-    /// The candidacies of the peers that respond.
+    /// The peers that respond, each with its last report of whether it can evaluate rule groups.
     async fn peer_candidacies(&self) -> Vec<(Arc<str>, Candidacy)> {
         let Some(others) = self.node.others() else { return Vec::new() };
         self.candidacies.refresh(&others, self).await;
@@ -113,7 +113,7 @@ impl Manager {
         Ok(Document { bytes })
     }
 
-    /// The JSON responses of the other nodes, as far as they respond.
+    /// Sends `request` to all other nodes, and returns the JSON responses of those that respond.
     pub(crate) async fn ask_peers(&self, request: &PeerRequest) -> Vec<(Arc<str>, Vec<u8>)> {
         let Some(others) = self.node.others() else { return Vec::new() };
         let bytes = serde_json::to_vec(request).expect("texts are JSON");
@@ -125,7 +125,8 @@ impl Manager {
         responses.collect()
     }
 
-    /// Whether this node is a storage node of its cluster, and so may lead rule groups.
+    /// Whether this node is a storage node in its cluster's placement, and so may be assigned rule
+    /// groups to evaluate.
     pub(crate) fn is_placed(&self) -> bool {
         self.node.others().is_some_and(|all| is_storage_node(&all, &self.env.core.coordinator))
     }
@@ -149,7 +150,8 @@ impl Manager {
         }
     }
 
-    /// Keeps the candidates current while there are groups.
+    /// Keeps the list of the nodes among which the rule groups are divided up to date, by polling
+    /// the peers while there are groups.
     pub(crate) async fn poll_candidates(&self) {
         if self.node.shared_store().is_none() {
             return self.set_candidates(vec![self.me().into()]);
@@ -159,8 +161,9 @@ impl Manager {
         loop {
             if self.groups.borrow().is_empty() {
                 self.wait_until(|| !self.groups.borrow().is_empty()).await;
-                // The peers' cached candidacies date from before there were groups. They are
-                // dropped, so that the first division of the groups uses current ones.
+                // The peers' cached reports of whether they can evaluate rules date from before
+                // there were groups. They are dropped, so that the groups are first divided by
+                // current reports.
                 self.candidacies.forget();
             }
 
@@ -240,7 +243,8 @@ impl Manager {
     }
 
     /// Periodically stores the current time, from which the next start computes its downtime. It
-    /// does so only while the node has groups and a quorum, and expects no backlog from senders.
+    /// does so only while the node has rule groups and a quorum, and is not waiting for clients to
+    /// deliver samples that they buffered during an outage.
     pub(crate) async fn record_uptime(&self) {
         self.wait_until(|| self.documents.borrow().is_some()).await;
         let outages = &self.env.outages;

@@ -96,9 +96,9 @@ impl Usage {
     }
 }
 
-/// The memory limit for loading the stored document `name`. It is more generous than the limit for
-/// accepting a new group, because an accepted group must load again in any order, whatever other
-/// tenants have added since.
+/// The memory limit for loading the stored rules `name`: either all rule files, or one rule
+/// namespace of `tenant`. It is more generous than the limit for accepting a new group, because an
+/// accepted group must load again in any order, whatever other tenants have added since.
 pub(crate) fn room_for(
     name: &str,
     tenant: &Tenant,
@@ -148,7 +148,8 @@ impl Loader {
         Ok(loaded)
     }
 
-    /// Loads a document of the configuration API, whose previous version was `before`.
+    /// Compiles the rule groups of one stored namespace of the Mimir-style configuration API.
+    /// Unchanged groups are reused from `before`, the namespace's previous version.
     pub(crate) fn load_namespace(
         &self,
         document: Document,
@@ -182,7 +183,7 @@ impl Loader {
         Ok(loaded)
     }
 
-    /// `None` if the group needs more than `bytes_max`.
+    /// Compiles a rule group. `None` if it needs more memory than `bytes_max`.
     pub(crate) fn compile(&self, group: &Group, bytes_max: usize) -> Option<LoadedGroup> {
         let compiled =
             CompiledGroup::new(group, &self.tenant.to_labels(), &self.accounts, bytes_max)?;

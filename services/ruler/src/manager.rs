@@ -43,11 +43,13 @@ const RESPONDING_THREADS: usize = 2;
 
 /// What the manager needs of core 0.
 pub trait Node {
-    /// The store in the data directory.
+    /// The node's local key-value store, in its data directory.
     fn own_store(&self) -> &dyn Kv;
-    /// etcd with the node's copy of it; `None` on a standalone node.
+    /// The cluster's etcd, with the node's cached copy of its contents; `None` on a standalone
+    /// node.
     fn shared_store(&self) -> Option<&CachedKv>;
-    /// `None` unless the node has joined a cluster.
+    /// The handle for sending requests to the other nodes; `None` unless the node has joined a
+    /// cluster.
     fn others(&self) -> Option<Rc<OtherNodes>>;
 }
 
@@ -141,7 +143,8 @@ impl Manager {
         }
     }
 
-    /// Starts the manager's tasks, once all cores have replayed their logs.
+    /// Starts the background tasks that load rule groups and assign them to nodes and cores. Call
+    /// it once all cores have replayed their commit logs.
     #[boxed]
     pub async fn start(self: Rc<Self>) {
         let tasks = &self.env.core.tasks;
@@ -213,13 +216,14 @@ impl Manager {
         scope.ruler_prefix()
     }
 
-    /// The digest of the stored document `name`.
+    /// The hash of the loaded version of the stored rules `name`, which are a rule namespace or the
+    /// rule files. `None` if they are not loaded.
     pub(crate) fn digest_of(&self, name: &str) -> Option<String> {
         Some(self.documents.borrow().as_ref()?.get(name)?.digest.clone())
     }
 
-    /// Edits the document `name`, and waits until this node has adopted the result. Returns whether
-    /// anything has changed.
+    /// Edits the stored rules `name`, which are a rule namespace or the rule files, and waits until
+    /// this node has loaded the result. Returns whether anything has changed.
     pub(crate) async fn edit(
         &self,
         name: &str,
@@ -241,8 +245,8 @@ impl Manager {
         let prefix = self.prefix();
         let kv = self.node.shared_store().map_or(self.node.own_store(), |shared| shared);
         let mut watch = kv.watch(&prefix);
-        // The stored bytes of the documents with groups that did not fit into memory. They are
-        // loaded again when more memory is available to them.
+        // The stored bytes of each set of rules (a rule namespace, or the rule files) with groups
+        // that did not fit into memory. It is loaded again when more memory is available to it.
         let mut incomplete = BTreeMap::<String, Vec<u8>>::new();
 
         loop {
@@ -250,9 +254,10 @@ impl Manager {
             let changes = changes.map(|(key, stored)| {
                 (key[prefix.len()..].to_owned(), stored.map(|stored| stored.value.to_vec()))
             });
-            // Only the last change of a document counts.
+            // If a key has changed several times, only its last change counts.
             let mut changes = Vec::from_iter(btree::map(changes));
-            // Small documents are loaded first, so that the largest fail if not all fit.
+            // Small sets of rules are loaded first, so that the largest fail if not all fit into
+            // memory.
             changes.sort_by_key(|(_, stored)| stored.as_deref().map(store::decoded_bytes));
 
             let mut documents = self.documents.borrow().clone().unwrap_or_default();
@@ -274,7 +279,8 @@ impl Manager {
         }
     }
 
-    /// Replaces or removes the document `name`.
+    /// Compiles `stored`, the new version of the rule namespace or rule files `name`, and puts it
+    /// into `documents`. If `stored` is `None`, it removes that entry.
     async fn apply(&self, name: &str, stored: Option<Vec<u8>>, documents: &mut Documents) {
         let outcome = match stored {
             Some(stored) => {
@@ -284,7 +290,8 @@ impl Manager {
             None => Ok(documents.remove(name)),
         };
 
-        // An unreadable document may come from a later release. Its previous groups stay loaded.
+        // Stored rules that cannot be read may come from a later release. The groups of their
+        // previous version stay loaded.
         let problem = |why| format!("node {} cannot use stored rules: {why}", self.me());
         self.set_problem(&(self.prefix() + name), outcome.err().map(problem));
     }
@@ -317,7 +324,8 @@ impl Manager {
         }
     }
 
-    /// The rule files that are in force.
+    /// The rule files that apply: the stored ones, which a cluster shares through etcd. Without
+    /// those, the node's own files apply if it is standalone or has failed to publish them.
     pub(crate) fn files_in_force(&self) -> Arc<Loaded> {
         let documents = self.documents.borrow();
         let files = self.files.borrow();
@@ -325,14 +333,16 @@ impl Manager {
         stored.or(files.are_fallback.then_some(&files.loaded)).cloned().unwrap_or_default()
     }
 
-    /// The namespaces of the configuration API, and then the rule files, which override them.
+    /// All loaded sets of rules: the rule namespaces of the configuration API, and then the rule
+    /// files, whose groups override theirs.
     pub(crate) fn documents_in_force(&self) -> Vec<Arc<Loaded>> {
         let documents = self.documents.borrow();
         let namespaces = documents.iter().flatten().filter(|(name, _)| *name != FILES);
         namespaces.map(|(_, loaded)| Arc::clone(loaded)).chain([self.files_in_force()]).collect()
     }
 
-    /// Rebuilds the set of active groups from the stored documents and the rule files.
+    /// Rebuilds the set of active rule groups from the namespaces of the configuration API and the
+    /// rule files, and reports the groups that did not fit into memory.
     pub(crate) fn collect_groups(&self) {
         let mut groups = Groups::new();
         for loaded in self.documents_in_force() {

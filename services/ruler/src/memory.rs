@@ -10,7 +10,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-/// The bytes that rules may take for one purpose.
+/// The bytes of the node's memory limit that rules may use for the purpose `share`.
 pub(crate) fn bytes_of(share: Share, budget: &Budget) -> usize {
     share.of_or_unlimited(budget.limit()) as usize
 }
@@ -47,7 +47,8 @@ impl Pools {
         }
     }
 
-    /// What the pools hold.
+    /// The memory that all tenants use for rule results, for alerts in API responses, and for API
+    /// requests.
     pub(crate) fn memory(&self) -> RulerMemory {
         RulerMemory {
             result_bytes: self.results.pool.bytes() as u64,
@@ -61,7 +62,8 @@ impl Pools {
         Accounts { results: self.results.of(tenant), listed_alerts: self.listed_alerts.of(tenant) }
     }
 
-    /// Charges the tenant for the body or the response of a request.
+    /// Reserves `bytes` of the tenant's memory for the body or the response of an API request,
+    /// until the result is dropped. Fails if they do not fit.
     pub(crate) fn charge_request(&self, tenant: &Tenant, bytes: usize) -> Result<Charge, ApiError> {
         let mut charge = self.requests.of(tenant).charge();
         charge.grow(bytes).map_err(reject)?;

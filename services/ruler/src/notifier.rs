@@ -56,8 +56,9 @@ pub(crate) type Entries = BTreeSet<usize>;
 pub(crate) struct FiringAlerts(BTreeSet<(usize, u64, u64)>);
 
 impl FiringAlerts {
-    /// Whether some other firing alert is sent to `entry` with the labels `sent`. `own` is the hash
-    /// of the caller's alert before relabeling.
+    /// Whether a different firing alert has the labels `sent` after relabeling for the Alertmanager
+    /// configuration with the index `entry`. `own` is the hash of the caller's alert before
+    /// relabeling.
     fn has_other(&self, entry: usize, sent: &Labels, own: u64) -> bool {
         let sent = hash(sent);
         self.0.range((entry, sent, 0)..=(entry, sent, u64::MAX)).any(|(_, _, of)| *of != own)
@@ -183,7 +184,9 @@ impl Notifier {
         self.is_rewriting.get() || !self.external_labels.is_empty()
     }
 
-    /// See [`m3_ruler::backend::Backend::sent_identity`].
+    /// A hash of the labels with which an alert is sent to all Alertmanagers, after external labels
+    /// and relabeling. `None` if those steps drop the alert, or can never give two different alerts
+    /// the same labels.
     pub(crate) fn identity(&self, labels: &Labels) -> Option<u64> {
         let mut sent = FiringAlerts::default();
         if self.may_merge() {
@@ -229,8 +232,9 @@ impl Notifier {
         let share = QUEUE_BYTES_MAX.min(self.bytes_max / alertmanagers.len().max(1));
         let is_full = self.budget.is_full();
 
-        // An entry without any Alertmanager counts as a failure to send, because another node may
-        // have discovered some and should then lead the groups.
+        // An entry of `alerting.alertmanagers` for which no Alertmanager was discovered counts as a
+        // failure to send, because another node may have discovered some and should then evaluate
+        // the groups.
         let is_found = |entry| alertmanagers.iter().any(|to| to.id.0 == entry);
         if !alerts.is_empty() && !(0..self.entries.borrow().len()).all(is_found) {
             self.has_failed.store(true, Relaxed);
@@ -242,7 +246,7 @@ impl Notifier {
             let Some(common) = self.relabel(&self.relabeling, &labels) else { continue };
 
             // A queued alert is dropped at its `endsAt`. Delivered later, it would count as
-            // resolved, and end the alert that another leader has sent meanwhile.
+            // resolved, and end the alert that another node has sent meanwhile.
             let left_ms = u64::try_from(alert.ends_at_ms - now_ms).ok().filter(|ms| *ms > 0);
             let expires =
                 time::now().plus(left_ms.map_or(RESOLVED_KEPT_FOR, Duration::from_millis));
@@ -354,8 +358,9 @@ impl Alertmanager {
         }
     }
 
-    /// The key under which this Alertmanager's problems are reported. It includes the entry's
-    /// number, since two entries may reach one URL with different credentials.
+    /// The key under which this Alertmanager's problems are reported. It includes the number of its
+    /// entry in `alerting.alertmanagers`, since two entries may reach one URL with different
+    /// credentials.
     fn subject(&self) -> String {
         format!("{} of entry {}", self.id.1, self.id.0 + 1)
     }
@@ -397,7 +402,8 @@ impl Alertmanager {
 
             match error {
                 None => self.queue.borrow_mut().delivered(&batch),
-                // The same alerts would be rejected again, and would block all later ones.
+                // The batch is not retried: the same alerts would be rejected again, and would
+                // block all later ones.
                 Some(error @ SendError::Status { status: 400 | 413 | 422, .. }) => {
                     // This problem has its own key, so that the next success does not clear it: the
                     // alerts are lost.
@@ -418,9 +424,9 @@ impl Alertmanager {
     }
 
     async fn deliver(&self, batch: &mut Batch, outages: &Outages) -> Result<(), SendError> {
-        // For an alert that is older than its group's next evaluation, the node may be cut off
-        // without knowing it yet, and TCP would deliver the outdated alert when the partition ends.
-        // So an empty request first checks that Alertmanager is reachable.
+        // If the evaluation after the one that produced an alert is already due, the node may be
+        // cut off from the cluster without knowing it yet, and TCP would deliver the outdated alert
+        // when the partition ends. So an empty request first checks that Alertmanager is reachable.
         let old_until_ms = if outages.is_cluster() { outages.now_ms() } else { 0 };
         let is_old = |alert: &Alert| alert.next_turn_ms <= old_until_ms;
         if self.queue.borrow().labels_of(batch, is_old).is_empty() {
@@ -449,8 +455,8 @@ impl Alertmanager {
     }
 
     /// Asks Alertmanager which of the `wanted` alerts fire. Returns `None` if it accepts alerts but
-    /// cannot list them. The caller then sends its firing alerts regardless, since a repeated page
-    /// is better than a false resolution.
+    /// cannot list them. The caller then sends its firing alerts regardless, since paging someone
+    /// twice is better than a false resolution.
     async fn list_if_possible(
         &self,
         wanted: &BTreeSet<Labels>,

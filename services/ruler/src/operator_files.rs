@@ -41,7 +41,8 @@ struct Contents {
 }
 
 impl OperatorFiles {
-    /// Reads the files that `output` names. Returns `None` if nothing has changed.
+    /// Reads the rule files that are listed in `output`, the Prometheus operator's parsed
+    /// configuration. Returns `None` if nothing has changed.
     pub(crate) async fn read_again(
         self: Arc<Self>,
         output: Arc<Output>,

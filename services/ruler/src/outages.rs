@@ -111,8 +111,9 @@ impl Outages {
             self.note_interruption();
         }
 
-        // After a jump of the wall clock, the last time of service is moved back by the jump. The
-        // outage then includes the suspension, during which the monotonic clock stood still.
+        // After a jump of the wall clock, the last time at which the node was known to work is
+        // moved back by the jump. The outage then includes a suspension of the machine, during
+        // which the monotonic clock stood still.
         let start_ms = self.read_start_ms();
         let jump_ms = (start_ms - self.start_ms.replace(start_ms)).abs();
         if jump_ms > PAUSE_MS_MAX {
@@ -136,8 +137,8 @@ impl Outages {
         self.served_ms.set(Some(now_ms));
         let mut awaited = self.awaited.take();
         if let Some(unseen_ms) = unseen_ms.filter(|_| was_out) {
-            // A sender may not have retried between two outages in quick succession, so they are
-            // merged.
+            // A remote write client may not have retried between two outages in quick succession,
+            // so they are merged into one.
             let earlier = awaited.filter(|_| now_ms - self.awaited_since_ms.get() < DRAIN_MS_MAX);
             if earlier.is_none() {
                 self.awaited_since_ms.set(now_ms);
@@ -170,22 +171,24 @@ impl Outages {
         self.shared.queries.late_writes.are_arriving(self.coordinator.now_ns())
     }
 
-    /// Whether this node still expects a backlog from senders, ignoring what its peers report.
+    /// Whether this node still expects samples that clients have buffered during its last outage,
+    /// regardless of what its peers report.
     pub(crate) fn is_recovering(&self) -> bool {
         self.observe();
         self.awaited.get().is_some()
     }
 
-    /// The outage after which a group with the query offset `offset_ms` must wait for senders.
-    /// `None` while the node has no quorum, so that the group runs and its failure is visible.
+    /// The outage, if any, after which a rule group with the query offset `offset_ms` must wait for
+    /// clients to deliver their buffered samples. `None` while the node has no quorum, so that the
+    /// group runs and its failure is visible.
     pub(crate) fn awaited(&self, offset_ms: i64) -> Option<Outage> {
         self.observe();
         let awaited = self.awaited.get().filter(|one| one.retry_wait_ms(offset_ms) > 0);
         awaited.filter(|_| !self.lacks_quorum.get() && self.peers.get() != PeersBacklog::Absent)
     }
 
-    /// Records that the node is interrupted right now. Groups call it too, because their requests
-    /// may fail before the loss of the quorum is detected.
+    /// Records that the node is out of service right now. Rule groups call this too, because their
+    /// queries and writes may fail before the loss of the quorum is detected.
     pub(crate) fn note_interruption(&self) {
         self.interrupted_ms.set(self.now_ms());
     }
@@ -198,9 +201,9 @@ impl Outages {
         self.interrupted_ms.get() >= since_ms
     }
 
-    /// Whether someone else may have evaluated this node's groups since the uptime `since_ms`. A
-    /// negative uptime counts too, since this node's previous process may have sent alerts that it
-    /// did not store.
+    /// Whether another node or process may have evaluated this node's rule groups since the uptime
+    /// `since_ms`. That is always true for a negative uptime, a time before this start, since the
+    /// node's previous process may have sent alerts that it did not store.
     pub(crate) fn may_be_replaced(&self, since_ms: i64) -> bool {
         since_ms < 0 || self.is_cluster() && self.was_interrupted(since_ms)
     }

@@ -87,7 +87,8 @@ impl LedGroup {
         self.changed.notify_waiters();
     }
 
-    /// Ends the task after its current turn.
+    /// Makes the group's task end after its current evaluation. `end` says whether the group was
+    /// deleted or has moved.
     pub(crate) fn end(&self, end: End) {
         self.state().retire();
         self.end.set(Some(end));
@@ -132,7 +133,8 @@ impl LedGroup {
         GroupStats { rules, interval_ms: self.grid().interval_ms(), ..*self.stats.borrow() }
     }
 
-    /// Keeps firing alerts from expiring while the group's turns wait or take long.
+    /// Resends firing alerts if the group has not been evaluated for two intervals, so that they do
+    /// not expire in Alertmanager.
     pub(crate) async fn resend_if_late(&self) {
         let now_ms = self.env.now_ms();
         let is_late = now_ms - self.stats.borrow().last_ms > 2 * self.grid().interval_ms();
@@ -151,8 +153,8 @@ impl LedGroup {
 
         match self.end.get() {
             Some(End::Deleted) => self.remove().await,
-            // This node was cut off, and may have fired `M3ringRuleFailing`. The next leader does
-            // not know of that alert, so it is resolved here.
+            // This node was cut off from the cluster, and may have fired `M3ringRuleFailing`. The
+            // node that takes over the group does not know of that alert, so it is resolved here.
             Some(End::Moved) if is_cut_off => {
                 self.state().end_failure(self.env.now_ms(), &self.backend())
             }
@@ -185,7 +187,7 @@ impl LedGroup {
             }
             tracing::debug!(file = self.id.file, group = self.id.name, %error, "not restored");
 
-            // The last leader may be among the nodes that are down, so nobody resends its alerts.
+            // The node that evaluated the group last may be down, so nobody resends its alerts.
             // They are read from whichever replicas respond, and resent so that they do not expire.
             if time::now().since(alerts_read) >= self.env.config().ruler.resend_delay
                 && self.restore_for_resending().await.is_ok()
@@ -219,7 +221,8 @@ impl LedGroup {
         }
     }
 
-    /// Runs `work` within `ruler.concurrency`.
+    /// Runs `work` once fewer than `ruler.concurrency` evaluations are running. Work that takes
+    /// longer than [`COUNTED_FOR`] goes on, but no longer counts against that limit.
     async fn limited<T>(&self, work: impl Future<Output = T>) -> T {
         let permit = self.env.evaluations.acquire(1).await;
         let mut work = pin!(work);

@@ -56,7 +56,8 @@ impl Scheduler {
         self.assigned.notify_waiters();
     }
 
-    /// Follows the assignments until the node stops.
+    /// Starts and ends the tasks of the rule groups that are assigned to this core, until the node
+    /// stops. Then it waits a limited time for running evaluations and queued notifications.
     #[boxed]
     pub async fn run(self: Rc<Self>) {
         let Some(_pass) = self.env.core.served.enter() else { return };
@@ -67,8 +68,8 @@ impl Scheduler {
             self.running.drained().await;
             self.env.notifier.drained().await;
         };
-        // If the timeout cuts off an evaluation or a notification, the group's next leader repeats
-        // it.
+        // If the timeout cuts off an evaluation or a notification, the node that evaluates the
+        // group next repeats it.
         let _ = time::timeout(DRAIN, drained).await;
         self.abandoned.close();
         self.env.notifier.set_alertmanagers(&Arc::default(), &[]);
@@ -139,7 +140,7 @@ impl Scheduler {
         led
     }
 
-    /// The status of the `wanted` groups, as far as this core evaluates them.
+    /// The status of those `wanted` groups that this core evaluates.
     #[boxed]
     pub async fn status(&self, wanted: &StatusRequest) -> Vec<(GroupId, Listing)> {
         let mut found = Vec::new();

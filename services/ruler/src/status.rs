@@ -99,8 +99,8 @@ struct Envelope<T> {
 }
 
 impl ResponseMemory {
-    /// Serializes `value` after charging its length to the caller. The JSON may have many
-    /// megabytes, so call this on a helper thread.
+    /// Serializes `value` after counting its length against the memory limit of the requesting
+    /// tenant. The JSON may have many megabytes, so call this on a helper thread.
     fn encode(mut self, value: impl Serialize) -> Result<Vec<u8>, ApiError> {
         let mut length = Length(0);
         serde_json::to_writer(&mut length, &value).expect("texts and numbers are JSON");
@@ -187,13 +187,15 @@ impl Manager {
         RulerReply { status: 200, content_type: JSON, body: body.expect("texts are JSON") }
     }
 
-    /// The JSON of this node's [`NodeStatus`].
+    /// For a peer's request: the status of those `groups` that this node evaluates, as the JSON of
+    /// a [`NodeStatus`].
     pub(crate) async fn status_for_peer(
         &self,
         groups: BTreeSet<GroupId>,
     ) -> Result<Vec<u8>, ApiError> {
-        // The request does not name its caller, who must be charged. If all groups belong to one
-        // tenant, it is that tenant; only the operator asks for the groups of several.
+        // The response counts against the requesting tenant's memory, but the peer's request does
+        // not name that tenant. If all groups belong to one tenant, it is that tenant; only an
+        // administrator asks for the groups of several.
         let ends =
             groups.first().zip(groups.last()).filter(|(first, last)| first.tenant == last.tenant);
         let caller = ends.map(|(first, _)| first.tenant.clone()).unwrap_or_default();
@@ -238,8 +240,8 @@ impl Manager {
         Ok(status)
     }
 
-    /// Asks all peers for the status of the `wanted` groups. A response that does not fit into the
-    /// caller's memory is treated like a peer that does not respond.
+    /// Asks all peers for the status of the `wanted` groups. A response that exceeds the requesting
+    /// tenant's memory limit is treated like a peer that does not respond.
     async fn peers_status(
         &self,
         wanted: &BTreeSet<GroupId>,
@@ -277,7 +279,8 @@ impl Manager {
         Ok(selected)
     }
 
-    /// The state of the selected groups from their leaders, and the warnings of the response.
+    /// Collects the status of the groups that `filter` selects from the nodes that evaluate them,
+    /// with the warnings for the API response.
     async fn gather(&self, tenant: &Tenant, filter: &RulesFilter) -> Result<Gathered, ApiError> {
         let definitions = Arc::clone(&self.groups.borrow());
         let mut wanted = self.select(tenant, filter)?;
@@ -303,8 +306,9 @@ impl Manager {
         for (node, NodeStatus { groups: led, problems, .. }) in nodes {
             warnings.extend(problems.into_iter().filter(|_| tenant.is_operator()));
             for (id, status) in led {
-                // Two nodes may report the same group. One of them may be cut off or may have just
-                // begun, so the better report is used.
+                // Two nodes may report the same group. One of them may be cut off from the cluster
+                // or may have just taken the group over, so the report with fewer errors is used,
+                // or else the newer one.
                 if groups.get(&id).is_none_or(|other| rank(&other.status) < rank(&status)) {
                     let leader = self.node.shared_store().map(|_| node.to_string());
                     groups.insert(id.clone(), Listed { status, leader, tenant: id.tenant });

@@ -47,8 +47,9 @@ enum Difference {
 }
 
 impl JobSummary {
-    /// If `is_distributed`, targets with a loopback address are left out, since such an address
-    /// means a different machine on each node.
+    /// Hashes a job's configuration and targets, for comparison with other nodes. If the nodes run
+    /// on different machines (`is_distributed`), targets with a loopback address are left out,
+    /// since such an address means a different machine on each node.
     fn new(targets: &Targets, is_distributed: bool) -> Self {
         let mut summary = Self { digest: targets.pool.job.digest(), targets: BTreeMap::new() };
         for target in targets.active.values().map(|active| &active.target) {
@@ -67,7 +68,9 @@ impl Summary {
         serde_json::to_vec(self).expect("texts and numbers are JSON")
     }
 
-    /// A target that only one node has discovered is no difference, since it is scraped once.
+    /// The first difference between two nodes' scrape jobs: a missing job, another configuration,
+    /// or other labels for the same URL. A target that only one node has discovered is no
+    /// difference, since it is scraped once.
     fn difference(&self, other: &Self) -> Option<Difference> {
         self.0.keys().chain(other.0.keys()).find_map(|name| {
             let Some((ours, theirs)) = self.0.get(name).zip(other.0.get(name)) else {
@@ -110,14 +113,15 @@ impl Agreement {
         self.own.replace(own);
     }
 
-    /// The response to a [`PeerRequest::Jobs`]: this node's summary as JSON, or nothing if the
-    /// peer's `hash` shows that it has the same summary.
+    /// The response to a [`PeerRequest::Jobs`]: a summary of this node's scrape jobs and targets as
+    /// JSON, or nothing if the peer's `hash` shows that it has the same summary.
     pub(crate) async fn respond(&self, hash: u64) -> Vec<u8> {
         let (summary, own_hash) = self.own.borrow().clone();
         if hash == own_hash { Vec::new() } else { self.env.offload(move || summary.encode()).await }
     }
 
-    /// Compares this node with the others that scrape.
+    /// Compares this node's scrape jobs with those of the other nodes that scrape, and reports a
+    /// problem if they differ in several comparisons in a row.
     pub(crate) async fn compare(&self, Division { me, candidates, .. }: &Division) {
         let peers = candidates.iter().filter(|node| *node != me && candidates.contains(me));
         let compare = async |peer: &Arc<str>| {

@@ -56,8 +56,8 @@ impl AllTargets {
             }
         }
 
-        // Twins are targets with identical labels. They have the same key, so only the targets with
-        // an affected key need to be checked for twins.
+        // Twins are targets with identical labels. They have the same key (a hash of `job` and
+        // `instance`), so only the targets with an affected key need to be checked for twins.
         let ids = keys.iter().flat_map(|key| self.by_key.range((*key, 0)..=(*key, u64::MAX)));
         let affected = Vec::from_iter(ids.map(|(_, id)| &by_id[id]));
         for target in &affected {

@@ -65,7 +65,9 @@ impl Client {
         }
     }
 
-    /// Gets a page. `connections` must not be used with another client.
+    /// Sends a GET request and reads the response, following redirects. If the server rejects an
+    /// OAuth 2.0 token, it retries once with a new one. `connections` must not be used with another
+    /// client.
     pub(crate) async fn get(
         &self,
         connections: &mut Connections,

@@ -168,8 +168,8 @@ impl Source {
         self.found.borrow().is_some()
     }
 
-    /// Whether there are changes to take. The first success counts as a change, even if it has
-    /// found no targets.
+    /// Whether this service discovery has changes to its targets that have not been collected yet.
+    /// Its first success counts as a change, even if it has found no targets.
     #[must_use]
     pub fn has_changes(&self) -> bool {
         self.changed_keys.borrow().is_some()
@@ -183,7 +183,7 @@ impl Source {
         self.found.borrow().clone().unwrap_or_default()
     }
 
-    /// The number of its targets.
+    /// The number of targets that this service discovery has found.
     pub(crate) fn count(&self) -> usize {
         self.count.get()
     }

@@ -190,8 +190,9 @@ impl Environment {
             self.agreed_offsets_ns.set(Some((time.now_ns() - uptime_ns, wall_offset_ns)));
         }
 
-        // The agreed offset is discarded if the wall clock has jumped since, as after a suspension.
-        // The check above may have missed that: a core without targets rarely calls this function.
+        // The cached offset to the cluster's agreed time is discarded if the wall clock has jumped
+        // since, as after a suspension of the machine. The check above may have missed that: a core
+        // without targets rarely calls this function.
         let agreed = self.agreed_offsets_ns.get();
         let agreed = agreed.filter(|(_, then_ns)| then_ns.abs_diff(wall_offset_ns) < JUMP_NS_MIN);
         Timestamp(agreed.map_or(time.now_ns(), |(offset_ns, _)| offset_ns + uptime_ns))

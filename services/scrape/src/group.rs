@@ -99,8 +99,9 @@ impl Group {
 }
 
 impl Expanded<'_> {
-    /// Whether the relabeling `rules` are certain to drop all targets of the group, judging only by
-    /// the shared labels. This saves much work, since most jobs keep few of all groups.
+    /// Whether the relabeling `rules` are certain to drop all targets of this target group, judging
+    /// only by the labels that its targets share. This saves much work, since most jobs keep few of
+    /// all groups.
     #[must_use]
     pub fn is_dropped_by(&self, rules: &Rules) -> bool {
         rules.drops_all(|name| {

@@ -28,12 +28,14 @@ use std::time::Duration;
 /// How long another node may take to learn that it owns a target.
 const HANDOVER_WITHIN: Duration = Duration::from_secs(6);
 
-/// How long a target may be without an owner.
+/// How long a target may go unscraped while it moves from one node to another. Zero on a standalone
+/// node.
 pub(crate) fn duration_max(env: &Environment) -> Duration {
     if env.config().discovery.is_cluster() { HANDOVER_WITHIN } else { Duration::ZERO }
 }
 
-/// The longest time until a target's next scrape is stored, provided that the target has an owner.
+/// The longest time until a target's next scrape is stored, provided that some node is scraping the
+/// target.
 pub(crate) fn round_of(target: &Target) -> Duration {
     target.interval + target.timeout + target.interval / 4
 }
@@ -125,7 +127,8 @@ pub(crate) async fn last_scrape_ms(
 }
 
 /// Runs after this node's first scrape of a target, at `time`. Writes stale markers for the series
-/// that were in the previous owner's last scrape, but not in this one.
+/// that were in the last stored scrape, which another node or an earlier process made, but are not
+/// in this one.
 pub(crate) async fn end_missing_series(env: Rc<Environment>, target: Arc<Target>, time: Timestamp) {
     let before = (time.to_ms() - env.config().query.lookback_ms(), time.to_ms() - 1);
     let mut scrapes_ms = match scrapes_ms(&env, &target, before).await {
@@ -148,8 +151,9 @@ pub(crate) async fn end_missing_series(env: Rc<Environment>, target: Arc<Target>
     }
 
     if let Some(round) = of_twins {
-        // A late scrape has an irregular timestamp, so the time does not show which twin made it.
-        // Any scrape of the last round may be this target's.
+        // A late scrape has an irregular timestamp, so the time does not show which of the targets
+        // with equal labels made it. Any scrape within `round`, the time in which all of them are
+        // scraped once, may be this target's.
         scrapes_ms.retain(|ms| last_ms - ms <= round.as_millis() as i64);
     } else {
         let is_own = |ms: &i64| timetable.is_due_at(*ms) && last_ms - ms <= timetable.interval_ms;
@@ -196,8 +200,8 @@ pub(crate) async fn end_series_of_removed(env: Rc<Environment>, target: Arc<Targ
         return;
     }
 
-    // Every node runs this. They all write identical markers, and so does the target's owner if it
-    // is alive, so the repetition is harmless.
+    // Every node runs this. They all write identical stale markers, and so does the node that
+    // scraped the target if it is alive, so the repetition is harmless.
     let write = async {
         let now_ms = env.now().to_ms();
         let range_ms = (now_ms - env.config().query.lookback_ms(), now_ms);

@@ -96,7 +96,8 @@ pub(crate) fn apply(changes: &Changes, uses: &[Use], jobs: &mut [Arc<Targets>]) 
     }
 }
 
-/// Removes a group's relabeled targets from a job, and returns them by their [`Kept::hash`].
+/// Removes from a job the relabeled targets of the discovered target group `key`, and returns them
+/// by the hash of their labels before relabeling.
 fn take_outcome(key: &Key, one: &Use, jobs: &mut [Arc<Targets>]) -> BTreeMap<u64, Arc<Target>> {
     let place = (one.discovery, Arc::clone(key));
     if !jobs[one.job].outcomes.contains_key(&place) {
@@ -165,8 +166,8 @@ impl Outcome {
 }
 
 impl Targets {
-    /// A job that has no groups yet. It keeps `active`, the targets of its previous version, until
-    /// [`Self::finish`] is called.
+    /// The targets of a scrape job, before any discovered target group is added. `active` are the
+    /// targets of the job's previous version, which stay until [`Self::finish`] is called.
     pub(crate) const fn new(pool: Arc<Pool>, active: BTreeMap<u64, Active>) -> Self {
         Self {
             pool,
@@ -179,7 +180,8 @@ impl Targets {
         }
     }
 
-    /// The targets that relabeling has not dropped.
+    /// The number of targets that relabeling has not dropped, including those left out because of a
+    /// limit.
     pub(crate) const fn undropped_count(&self) -> usize {
         self.count + self.beyond_limits
     }
@@ -236,7 +238,8 @@ impl Targets {
         }
     }
 
-    /// Rebuilds `active` from `outcomes`, applies `target_limit`, and returns what has changed.
+    /// Rebuilds the job's `active` targets from the relabeled targets of all its groups
+    /// (`outcomes`), removes duplicates, applies `target_limit`, and returns what has changed.
     pub(crate) fn finish(&mut self, uptime_ms: i64) -> Difference {
         let kept = self.outcomes.values().flat_map(|outcome| &outcome.kept);
         let mut targets = Vec::from_iter(kept.map(|one| (one.target.id, Arc::clone(&one.target))));

@@ -107,7 +107,8 @@ pub(crate) struct RunningJobs {
 }
 
 impl RunningJobs {
-    /// The discoveries notify `changed`.
+    /// An empty set of scrape jobs. Their service discoveries will notify `changed` when their
+    /// targets change.
     pub(crate) fn new(env: &Rc<Environment>, discoverer: Discoverer, changed: &Rc<Notify>) -> Self {
         Self {
             env: Rc::clone(env),
@@ -275,7 +276,8 @@ impl RunningJobs {
         }
     }
 
-    /// Takes the changes of all discoveries, and finds the jobs that they affect.
+    /// Collects the pending target changes of all service discoveries, and finds the jobs that they
+    /// affect.
     fn plan(&self) -> Plan {
         let mut plan = Plan::default();
         let mut uses = BTreeMap::<u64, (&Source, Vec<Use>)>::new();

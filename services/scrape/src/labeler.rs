@@ -24,7 +24,9 @@ pub(crate) struct Labeler {
 }
 
 impl Labeler {
-    /// `None` if the series is dropped.
+    /// The final labels of the series that the target has exposed as `key`: adds the target's
+    /// labels, applies metric relabeling, and checks the job's limits. `None` if relabeling drops
+    /// the series.
     pub(crate) fn labels(&self, key: Key<'_>) -> Result<Option<Labels>, ScrapeError> {
         let mut exposed = key.labels()?;
         if !self.pool.as_ref().is_some_and(|pool| pool.shared.job.honors_labels) {

@@ -123,8 +123,9 @@ impl Manager {
                 self.running.set_jobs(&self.jobs().all, &mut news).await;
             }
 
-            // This is read before the targets are updated. Otherwise a discovery could be announced
-            // to peers as up to date while its latest targets are still missing.
+            // The set of up-to-date service discoveries is read before the targets are updated.
+            // Otherwise a discovery could be announced to peers as up to date while its latest
+            // targets are still missing.
             let current = self.running.current_discoveries();
             self.running.follow_sources(&mut news).await;
             self.follow_removals(&mut news);
@@ -195,8 +196,8 @@ impl Manager {
         self.env.set_problem("names of jobs", problem);
     }
 
-    /// Updates the set of targets that are withheld because peers have removed them, and adds to
-    /// `news` each target that enters or leaves that set.
+    /// Updates the set of targets that this node has discovered but does not scrape, because its
+    /// peers have seen them disappear. Adds to `news` each target that enters or leaves that set.
     fn follow_removals(&self, news: &mut News) {
         let before = self.withheld.replace(self.owners.withheld(&self.running));
         let now = self.withheld.borrow();
@@ -347,7 +348,8 @@ impl Manager {
         all.into_iter().map(|one| (one.node, one.result.ok().map(|json| json.bytes))).collect()
     }
 
-    /// `None` unless this node has the job.
+    /// The response of `/api/v1/targets/relabel_steps`: a target's `labels` after each relabeling
+    /// rule of the job named `pool`. `None` unless this node has that job.
     async fn relabel_steps(&self, pool: &str, labels: &str) -> Option<Result<Vec<u8>, ApiError>> {
         let job = self.jobs().all.into_iter().find(|job| job.name == pool)?;
         let labels = labels.to_owned();

@@ -23,7 +23,9 @@ pub(crate) struct Allowance {
 }
 
 impl Allowance {
-    /// `usual` is the bytes that the target's last successful scrape has used.
+    /// The memory limit of one scrape: a fixed amount plus twice `usual`, the bytes that the
+    /// target's last successful scrape has used. Anything more must come from `growth`, a budget
+    /// that all targets share.
     pub(crate) fn new(node: &Arc<Budget>, growth: &Arc<Budget>, usual: usize) -> Self {
         Self {
             used: 0,

@@ -188,8 +188,8 @@ impl Grant {
             if !redirects.follow(&response.head)? {
                 return Granted::read(&mut response).await;
             }
-            // The redirect is followed without the form, which may contain the secret, unless it is
-            // a 307 or 308 that does not go from HTTPS to HTTP.
+            // The redirect is followed with a GET that lacks the form body, since that may contain
+            // the secret. Only a 307 or 308 that does not go from HTTPS to HTTP keeps the body.
             if response.head.status < 307 || redirects.has_left_tls() {
                 request = ClientRequest { method: "GET", body: &[], ..request };
             }

@@ -26,7 +26,8 @@ pub struct OperatorFile {
     reloading: Semaphore,
 }
 
-/// Joins `faults` into the message of one problem. `None` if there are no faults.
+/// Joins the error messages in `faults` into one, which quotes the first few and counts the rest.
+/// `None` if there are none.
 #[must_use]
 pub fn summary_of(faults: &[String]) -> Option<String> {
     let (named, others) = faults.split_at(faults.len().min(NAMED_FAULTS_MAX));
@@ -46,8 +47,8 @@ impl OperatorFile {
         }
     }
 
-    /// The parsed configuration, which is empty if there is no file. The same `Arc` is returned
-    /// until the configuration changes.
+    /// The parsed configuration from the Prometheus operator's file, which is empty if there is no
+    /// file. The same `Arc` is returned until the configuration changes.
     #[must_use]
     pub fn output(&self) -> Arc<Output> {
         Arc::clone(&self.output.borrow())

@@ -96,8 +96,8 @@ impl Division {
 
     /// Whether this node scrapes the target `id`, which it must have discovered.
     pub(crate) fn owns(&self, id: u64) -> bool {
-        // A peer that ranks higher for this target takes it only if that peer has discovered it
-        // too.
+        // Nodes are ranked for each target by a hash. A peer that ranks higher than this node
+        // scrapes the target only if that peer has discovered it too.
         let loses_to = |node: &Arc<str>| {
             *node != self.me
                 && Work::Target(id).prefers(node, &self.me)
@@ -200,7 +200,8 @@ impl Owners {
         self.own.replace(Candidacy::new(can_scrape, targets));
     }
 
-    /// See [`Removals::withheld`].
+    /// The targets that this node has discovered but must not scrape, because its peers have seen
+    /// them disappear. See [`Removals::withheld`].
     pub(crate) fn withheld(&self, jobs: &RunningJobs) -> BTreeMap<u64, Arc<Target>> {
         let of_peers = self.peers.responding().into_iter().map(|(_, peer)| peer.targets);
         self.removals.withheld(jobs, &Vec::from_iter(of_peers))
@@ -211,8 +212,9 @@ impl Owners {
         serde_json::to_vec(&(own.can_scrape, &*own.targets)).expect("numbers are JSON")
     }
 
-    /// The current division of the targets. It first asks the peers that were never asked, since
-    /// this node would otherwise take over their targets.
+    /// Which nodes can scrape and which targets each has discovered, from which follows the node
+    /// that scrapes each target. It first polls the peers that were never polled, since this node
+    /// would otherwise take over their targets.
     pub(crate) async fn division(&self) -> Division {
         let Some(others) = (self.env.core.others)() else { return self.known_division() };
         self.peers.refresh(&others, self).await;
@@ -256,7 +258,8 @@ impl Owners {
 mod tests {
     use super::*;
 
-    /// Node `me` of the nodes a, b and c, which have the targets below their limit.
+    /// How node `me` sees a cluster of the nodes a, b and c, each of which has discovered the
+    /// target ids below its entry in `limits`. `candidates` names the nodes that can scrape.
     fn division(me: &str, candidates: &str, limits: [u64; 3]) -> Division {
         let peers = ["a", "b", "c"].into_iter().zip(limits).filter(|(node, _)| *node != me);
         Division {

@@ -123,7 +123,8 @@ impl Queue {
             }
         }
 
-        // A queue is empty most of the time, and there is one for every target.
+        // The spare capacity is freed, since a queue is empty most of the time, and there is one
+        // for every target.
         self.entries.borrow_mut().shrink_to_fit();
         self.is_writing.set(false);
     }
@@ -145,8 +146,8 @@ impl Queue {
         }
 
         self.stats.borrow_mut().rejected_samples += outcome.bad.count + outcome.exhausted.count;
-        // While a backlog is written, the next write replaces the target's error at once, and
-        // nobody would see it. So the error is also reported as a problem of the node.
+        // While buffered scrapes are written, the next write replaces the target's error at once,
+        // and nobody would see it. So the error is also reported in the node's status.
         if let Some(why) = outcome.exhausted.last.as_ref().filter(|_| has_backlog) {
             let node = &self.env.config().host.id;
             let text = format!("node {node} has lost samples of buffered scrapes: {why}");

@@ -84,7 +84,8 @@ impl JobFiles {
         }
 
         // An error counts as transient, so that the reload is retried even if the watched files do
-        // not change. The mistake may be in a file that only the new `scrape_config_files` name.
+        // not change. The mistake may be in a file that is not watched yet, because only the new
+        // value of `scrape_config_files` names it.
         let apply = async |texts: &Texts| self.apply(texts).await.map_err(Rejection::Transient);
         let result = self.watched.reload(read, apply).await;
 

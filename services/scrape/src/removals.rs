@@ -36,9 +36,9 @@ struct Removal {
 }
 
 impl Removals {
-    /// Records the targets that `peer` has removed between two of its responses, `before` and
-    /// `now`. Each has the ids of the peer's targets and of its up-to-date discoveries. `own` are
-    /// this node's targets.
+    /// Records which of this node's targets (`own`) `peer` has dropped between two of its
+    /// responses, `before` and `now`. Each response is one set with the ids of the peer's targets
+    /// and of its up-to-date service discoveries.
     pub(crate) fn compare(
         &self,
         peer: &Arc<str>,
@@ -65,8 +65,9 @@ impl Removals {
         }
     }
 
-    /// The targets that this node must not scrape, by their ids. `of_peers` has the last
-    /// responses of the peers that are up.
+    /// The targets, by their ids, that this node must not scrape because peers have seen them
+    /// disappear and its own discovery may be outdated. `of_peers` has, for each peer that is up,
+    /// the ids of its targets and of its up-to-date discoveries.
     pub(crate) fn withheld(
         &self,
         jobs: &RunningJobs,
@@ -82,8 +83,8 @@ impl Removals {
 
             let is_watched = matches!(source.config, Discovery::Kubernetes(_));
             if source.listed_at.get() > Some(confirmed_at) && !source.has_changes() {
-                // This node has listed the objects after the removal and still has the target, so
-                // it is the peer that is outdated.
+                // This node has listed the Kubernetes objects after the peer dropped the target,
+                // and still has the target. So it is the peer that is outdated.
                 return false;
             }
             if is_watched && time::now().since(confirmed_at) >= CAUGHT_UP_WITHIN {

@@ -67,8 +67,8 @@ impl Runner {
         }
     }
 
-    /// Scrapes the target on schedule. Returns once this core no longer owns the target, and has
-    /// queued any stale markers for it.
+    /// Scrapes the target on schedule. Returns once the target is no longer assigned to this core,
+    /// and any stale markers for it are queued.
     pub(crate) async fn run(&mut self) {
         loop {
             let changed = pin!(self.handle.changed.notified());
@@ -91,8 +91,8 @@ impl Runner {
                 wait = wait.max(DOUBT_POLL);
             }
             if matches!(race(changed, pin!(time::sleep(wait))).await, Either::Right(()))
-                // No scrape is made while the cluster's time is uncertain, as after a suspension.
-                // Its samples could get timestamps that have long passed.
+                // No scrape is made while the cluster's time is uncertain, as after a suspension of
+                // the machine. Its samples could get timestamps that have long passed.
                 && !self.env.core.node.cluster_time().is_in_doubt()
                 && let Some(target) = self.env.owned(self.target.id)
             {

@@ -96,7 +96,8 @@ impl Scheduler {
         let mut runner = Runner::new(&self.env, handle, target);
         let this = Rc::clone(self);
         spawn(async move {
-            // `race` holds its arguments twice, which counts in a task for each of many targets.
+            // The futures are pinned here and passed by reference, because `race` would store each
+            // of them twice. That memory adds up, with one task for each target.
             race(pin!(this.env.core.stop.closed()), pin!(runner.run())).await;
             this.runners.borrow_mut().remove(&id);
         });
@@ -114,8 +115,8 @@ impl Scheduler {
         let count = env.lost_at_stop.get();
         if count > 0 {
             let lost = |back| ScrapeMessage::Lost(count, back).into();
-            // Core 0 is still there to respond, since it closes only after this core has left
-            // `served`.
+            // Core 0 is still there to respond, since it shuts down only after this task has
+            // dropped `_pass`.
             let _ = env.core.port.call(CoreId::FIRST, lost).await;
         }
     }

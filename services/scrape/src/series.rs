@@ -112,8 +112,9 @@ impl KnownSeries {
         is_same.then_some(Counts { added: 0, ..counts })
     }
 
-    /// Compares a response with the previous one, and moves its values out of `parsed` into rows to
-    /// store. It yields regularly, so run it with `in_slices`.
+    /// Compares the series of a scrape response with those of the previous one, and moves the
+    /// values out of `parsed` into the samples and stale markers to store. It yields regularly, so
+    /// run it with `in_slices`.
     pub(crate) async fn update(&mut self, parsed: &mut Parsed, of: &Comparison<'_>) -> Outcome {
         let mut do_all_fit = true;
         for (_, histogram) in
@@ -146,8 +147,8 @@ impl KnownSeries {
             let mut part = Part::new(of.labeler, &piece.keys, piece.values.floats.len());
             let new_rows = pass.read(&piece.keys, &piece.values, &mut part).await;
             let part = Rc::new(part);
-            // Parts that lie wholly beyond `sample_limit` are not kept, so that a target far above
-            // its limit does not hold memory for all its series.
+            // A response is parsed in pieces. Those that lie wholly beyond `sample_limit` are not
+            // kept, so that a target far above its limit does not hold memory for all its series.
             live.extend((!part.ids.is_empty() || !pass.is_over_limit()).then(|| Rc::clone(&part)));
 
             match new_rows {
@@ -211,7 +212,9 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Fills `part`, up to an error or to `sample_limit`. Returns the rows of the new series.
+    /// Records in `part` the fingerprint of each series in one piece of a scrape response, and
+    /// whether its sample is stored. Stops at an error or at `sample_limit`. Returns the indexes of
+    /// the new series.
     async fn read(
         &mut self,
         keys: &Keys,
@@ -254,7 +257,9 @@ impl<'a> Pass<'a> {
         Ok(new_rows)
     }
 
-    /// Decides how a sample that relabeling has kept is stored, and counts it.
+    /// Counts a sample that relabeling has kept, and decides whether it is stored and whether its
+    /// series is tracked for a stale marker. Duplicates and histograms with too many buckets are
+    /// not stored.
     fn role_of(&mut self, id: Fingerprint, key: Key<'_>, histogram: Option<&Histogram>) -> Role {
         self.counts.kept += 1;
         let is_oversized = histogram.is_some_and(|histogram| !fits(histogram, &self.of.limits));

@@ -31,7 +31,9 @@ impl Standby {
         self.changed.notify_waiters();
     }
 
-    /// Prepares all targets whenever they change, and periodically. Never returns.
+    /// Resolves the host names and reads the secrets of all targets in advance, whenever the
+    /// targets change and periodically, so that this node can take them over even if DNS or a mount
+    /// fails. Never returns.
     pub(crate) async fn run(&self) {
         loop {
             if !self.are_new.get() {

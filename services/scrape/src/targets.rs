@@ -76,7 +76,7 @@ fn default_labels(job: &Job) -> BTreeMap<String, String> {
 }
 
 /// Builds a target from its `relabeled` labels. `discovery` is the index, within the job, of the
-/// discovery that has found it.
+/// service discovery that has found it.
 pub(crate) fn target_of(
     pool: &Arc<Pool>,
     discovery: usize,

@@ -149,8 +149,9 @@ impl Rows {
         self.selected.as_ref().map_or(self.part.ids.len(), Vec::len)
     }
 
-    /// The memory of these rows. The keys of a part are shared by many scrapes, so they count only
-    /// for the scrape in which the part is new.
+    /// The memory of these samples. The series' compressed names and labels (`keys`) and their
+    /// fingerprints are shared by many scrapes, so they count only for the scrape in which they are
+    /// new.
     fn memory_bytes(&self) -> usize {
         let own = match &self.values {
             _ if self.are_new => self.part.keys.memory_bytes() + size_of_val(&*self.part.ids),
@@ -203,8 +204,8 @@ impl Scrape {
     }
 
     /// Stores the scrape, stopping at the first batch that must be retried. Retrying the whole
-    /// scrape is safe, since it writes the same samples again. `idle` is the time between the
-    /// target's writes.
+    /// scrape is safe, since it writes the same samples again. `idle` is the expected time until
+    /// the target's next write.
     pub(crate) async fn write(&self, env: &Environment, idle: Duration) -> WriteOutcome {
         // If the scrape has failed, its stale markers for the series of an HA pair are not stored,
         // because the pair's other replica continues those series.
@@ -214,8 +215,9 @@ impl Scrape {
         let is_late = env.now() - self.time > ELECTION_WAIT_MAX;
         let Some(undecided) = first.undecided.filter(|_| is_late) else { return first.outcome };
 
-        // The pair's series are given up. Otherwise `up` and all later scrapes of the target would
-        // keep waiting for the election.
+        // No replica of the HA pair was elected in time, so the pair's series are dropped from this
+        // scrape. Otherwise `up` and all later scrapes of the target would keep waiting for the
+        // election.
         let node = &env.config().host.id;
         let text = format!("node {node} drops the scraped series of an HA pair: {undecided}");
         env.core.problems.note(Topic::Scraping, &format!("undecided on {node}"), text);
@@ -341,9 +343,9 @@ impl Write<'_> {
                 let fill = async {
                     let mut pace = Pace::default();
                     while let Some(row) = left.next_if(|_| !is_full(&batch)) {
-                        // Relabeling has succeeded for this key before. It can still fail now,
-                        // since a regular expression's cost depends on its cache; the sample is
-                        // then skipped.
+                        // Relabeling has succeeded for this series before. It can still fail now,
+                        // since the cost of a regular expression is limited and depends on its
+                        // cache; the sample is then skipped.
                         if let Ok(Some(labels)) = rows.part.labeler.labels(keys[row]) {
                             let series = batch.series(&labels).expect("a batch is small");
                             rows.append(row, series, self.time, &mut batch);
@@ -364,8 +366,9 @@ impl Write<'_> {
         }
     }
 
-    /// Writes one batch, and adds the result to `outcome`. Returns false if the batch has only
-    /// fingerprints and some are unknown, so that it must be written again with labels.
+    /// Writes one batch, and adds the result to `outcome`. Returns false if the batch names its
+    /// series only by fingerprints (hashes of their labels) and some are unknown, so that it must
+    /// be written again with labels.
     async fn store(&mut self, mut batch: WriteBatch, has_labels: bool) -> bool {
         let ingest = match self.env.core.coordinator.writer.admit(self.request).await {
             Ok(ingest) => ingest,

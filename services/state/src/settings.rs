@@ -97,8 +97,9 @@ impl Settings {
         let most = of_node / self.cpus.len().max(1) as u64;
         let most = most.min(self.flush.grown_log_bytes_max);
 
-        // With more than two cores, all logs together get about twice the configured size. A core
-        // with many series may exceed its part, up to `grown_log_bytes_max`.
+        // With more than two cores, the commit logs of all cores together get about twice the
+        // configured size. The log of a core with many series may grow beyond its equal part, up to
+        // `grown_log_bytes_max`.
         let part =
             (self.cpus.len() as u64 / 2).min(self.flush.log_bytes_max / LOG_BYTES_MIN).max(1);
         FlushOptions {
@@ -112,8 +113,8 @@ impl Settings {
     /// Resolves a configuration for this machine, and reads the files that it names.
     pub fn from_config(config: &Config) -> Result<Self, SettingsError> {
         if !config.backup.to.is_empty() {
-            // The destination may be on a mount that hangs, so the start does not wait long for
-            // this check. Each backup repeats it.
+            // The backup destination may be on a mount that hangs, so the start does not wait long
+            // for this check. Each backup repeats it.
             let data_dir = config.data_dir.clone();
             let to = config.backup.to.clone();
             let check = move || m3_backup::check_destination(&data_dir, &to);
@@ -122,7 +123,8 @@ impl Settings {
         let config = &with_operator_file(config);
         m3_remotes::check_files(config)?;
         let seed = RandomState::new().hash_one(());
-        // Nodes with few workers must not all take the first CPUs of their machine.
+        // The CPUs are picked with a random seed, so that several nodes on one machine do not all
+        // pin their worker threads to the first CPUs.
         let workers = (config.workers > 0).then_some(config.workers as f64);
         let quota = workers.into_iter().chain(cpu_quota()).reduce(f64::min);
         let within_quota = || runtime::within_quota(&runtime::affinity(), quota, seed);
@@ -163,8 +165,8 @@ impl Settings {
                 grown_log_bytes_max: log_bytes_max,
                 check_every: Duration::from_millis(100),
                 files_per_block_max: 8,
-                // With a bucket, local blocks are not merged into periods, because the upload
-                // merges them.
+                // With object storage, local compaction does not merge consecutive blocks into one
+                // file, because the upload merges them.
                 period_max: m3_metric::Span::from_s(if config.bucket.url.is_empty() {
                     config.period_max.as_secs() as i64
                 } else {
@@ -216,8 +218,8 @@ fn with_operator_file(config: &Config) -> Config {
     loaded.flatten().unwrap_or_else(|| config.clone())
 }
 
-/// Sets up the bucket, if one is configured. Nodes without shards ignore the setting, so that all
-/// nodes of a cluster can share one configuration file.
+/// Sets up the object storage bucket, if one is configured. Nodes without shards ignore the
+/// setting, so that all nodes of a cluster can share one configuration file.
 fn bucket(config: &Config) -> Result<Option<Arc<BucketSetup>>, BucketError> {
     if config.bucket.url.is_empty() || !config.role.has_shards() {
         return Ok(None);

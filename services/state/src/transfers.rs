@@ -43,7 +43,8 @@ impl Transfers {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The bytes in progress of the client that has the most.
+    /// The largest number of bytes that any one client holds in request bodies and responses that
+    /// are still being transferred.
     #[must_use]
     pub fn largest_bytes(&self) -> u64 {
         self.lock().values().map(|usage| usage.bytes).max().unwrap_or(0)
@@ -62,8 +63,8 @@ impl Transfers {
         let usage = by_client.entry(client).or_default();
         let is_beyond_share =
             usage.count >= CLIENT_TRANSFERS && usage.bytes > budget.share(Share::ClientTransfers);
-        // The client's bytes are added to the required room, because request bodies that have not
-        // arrived yet do not show in the used memory.
+        // The client's bytes in transfer are added to the free memory that is required, because
+        // request bodies that have not arrived yet do not show in the used memory.
         if limit > 0 && is_beyond_share && free < budget.share(Share::TransferRoom) + usage.bytes {
             return Err(TooManyTransfers(*usage));
         }

@@ -14,7 +14,8 @@ use std::sync::Arc;
 
 /// What a node tells its peers.
 pub trait Digested: Clone + Default {
-    /// The value that heartbeats carry. It must be the same in all releases.
+    /// A hash of this report about a node's ability to do work. Heartbeats carry it, so that peers
+    /// notice a change. It must be computed the same way in all releases.
     fn digest(&self) -> u64;
 }
 
@@ -40,7 +41,8 @@ pub fn is_storage_node(others: &OtherNodes, coordinator: &Coordinator) -> bool {
 }
 
 impl<C: Digested> Candidates<C> {
-    /// `changed` is notified when a peer's response changes, or the peer stops responding.
+    /// An empty table of the peers' reports on whether they can do some work, such as scraping.
+    /// `changed` is notified when a peer's report changes, or the peer stops responding.
     #[must_use]
     pub fn new(changed: &Rc<Notify>) -> Self {
         Self { peers: RefCell::default(), changed: Rc::clone(changed) }
@@ -53,13 +55,14 @@ impl<C: Digested> Candidates<C> {
         peers.get(node).filter(|peer| peer.responds).map(|peer| peer.candidacy.clone())
     }
 
-    /// See [`Polled::is_current`].
+    /// Whether the peer `node` responds, and its cached report has the hash `digest`, so that it
+    /// need not be fetched again. See [`Polled::is_current`].
     #[must_use]
     pub fn is_current(&self, node: &str, digest: u64) -> bool {
         self.of(node).is_some_and(|candidacy| candidacy.digest() == digest)
     }
 
-    /// Records the response of a peer, or that it has given none.
+    /// Records a peer's report on whether it can do work, or with `None` that it has not responded.
     pub fn record(&self, node: &Arc<str>, response: Option<C>) {
         if self.of(node).as_ref().map(C::digest) != response.as_ref().map(C::digest) {
             self.changed.notify_waiters();
@@ -73,9 +76,9 @@ impl<C: Digested> Candidates<C> {
         }
     }
 
-    /// Updates the table for the current placement, and marks peers whose link is down as not
-    /// responding. It first asks the peers that were never asked, since this node would otherwise
-    /// take over their work.
+    /// Drops the peers that have left the placement, and marks those whose connection is down as
+    /// not responding. It first asks the peers that were never asked whether they can do work,
+    /// since this node would otherwise take over their work.
     pub async fn refresh(&self, others: &OtherNodes, polled: &dyn Polled) {
         let nodes = &others.view.addresses;
         let is_new =
@@ -93,7 +96,7 @@ impl<C: Digested> Candidates<C> {
         self.peers.borrow_mut().clear();
     }
 
-    /// The peers that respond.
+    /// The peers that currently respond, each with its report on whether it can do work.
     #[must_use]
     pub fn responding(&self) -> Vec<(Arc<str>, C)> {
         self.select(|peer| peer.responds)

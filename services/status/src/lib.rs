@@ -109,8 +109,9 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
-    /// Builds the view of the node `host_id` from the documents in etcd. If a placement there
-    /// cannot be used, the view keeps the placement of the previous view `before`.
+    /// Builds the node `host_id`'s view of the cluster (placements, addresses and settings) from
+    /// the `documents` in etcd. If a placement there cannot be used, the view keeps the placement
+    /// of the previous view `before`.
     #[must_use]
     pub fn new(
         id: ClusterId,
@@ -197,8 +198,8 @@ impl ClusterView {
             },
         };
 
-        // A newly created tier counts its epochs from the start, so they are not compared with
-        // those of the previous tier.
+        // A newly created aggregator tier counts the epochs (versions) of its placement from the
+        // start, so they are not compared with those of the previous tier.
         let same = before.filter(|before| before.switch == self.switch);
         let topology = self.add_placement(&placement, same.map_or(0, |same| same.tier_epoch))?;
         let set = |one: &Instance| (Arc::from(one.id.as_str()), one.shard_set);
@@ -208,8 +209,9 @@ impl ClusterView {
         Ok(())
     }
 
-    /// Adds the addresses of a placement and returns its topology. Fails if the placement is
-    /// invalid, or its epoch is below `own`, which is the epoch that this node has adopted.
+    /// Adds the node addresses of a placement and returns its topology. Fails if the placement is
+    /// invalid, or its epoch (version) is below `own`, which is the epoch that this node has
+    /// adopted.
     fn add_placement(&mut self, placement: &Placement, own: i64) -> Result<Topology, Unusable> {
         let epoch = placement.cutover_ns;
         if epoch < own && own > 0 {
@@ -236,7 +238,7 @@ impl ClusterView {
         if self.is_aggregator { self.tier.as_ref() } else { self.topology.as_ref() }
     }
 
-    /// The epoch of [`Self::own`].
+    /// The epoch (version) of the placement in which this node has its shards: [`Self::own`].
     #[must_use]
     pub const fn own_epoch(&self) -> i64 {
         if self.is_aggregator { self.tier_epoch } else { self.epoch }

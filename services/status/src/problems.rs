@@ -135,8 +135,9 @@ impl Problems {
 
         let key = (topic, subject.to_owned());
         if !all.contains_key(&key) {
-            // Only expiring problems count against the limit. A lasting problem is set only once,
-            // so it must never be dropped, and it takes no room from the expiring ones.
+            // Only problems that expire count against the limit. One that lasts until it is cleared
+            // is reported only once, so it must never be dropped, and it takes no room from the
+            // expiring ones.
             let passing =
                 all.iter().filter(|((of, _), one)| *of == topic && one.expires_at.is_some());
             let is_full = passing.count() >= PROBLEMS_MAX;

@@ -129,7 +129,8 @@ impl Health {
         self.last_success_at = later(self.last_success_at, other.last_success_at);
     }
 
-    /// Sets the state, and returns the problem of the site `name`, if it has one.
+    /// Updates `state` from the times of the last successful and the last failed request to the
+    /// site `name`. Returns a problem message if the last request has failed, and is recent.
     fn evaluate(&mut self, kind: &str, name: &str, now_s: f64) -> Option<String> {
         self.state = match (self.last_error_at, self.last_success_at) {
             (None, None) => SiteState::Unused,
@@ -200,7 +201,7 @@ impl TargetStatus {
 }
 
 impl Sites {
-    /// The counters of one core.
+    /// The status of the remote sites and forwarding targets, from the counters of one core.
     #[must_use]
     pub fn new(remotes: &[RemoteStats], targets: &[TargetStats]) -> Self {
         Self {
@@ -210,7 +211,8 @@ impl Sites {
         }
     }
 
-    /// A problem for each target that has recently been sent series which it may drop or misread.
+    /// A problem for each forwarding target that has recently been sent series which it may drop or
+    /// misread: those without a metric name, or with delta temporality.
     pub fn series_problems(&self, now_ns: i64) -> impl Iterator<Item = Problem> {
         let is_recent = move |at: f64| seconds(now_ns) - at <= FAILURE_AGE_S_MAX;
         self.targets.iter().flat_map(move |target| {
@@ -228,7 +230,8 @@ impl Sites {
         })
     }
 
-    /// A problem for each target to which a core of `node` has recently been unable to send.
+    /// A problem for each forwarding target to which a core of `node` has recently been unable to
+    /// send.
     pub fn node_problems(
         node: &str,
         targets: &[TargetStats],
@@ -274,8 +277,8 @@ impl Sites {
             return self.targets.push(other);
         };
 
-        // Nodes learn of forwarding progress at different times, so the latest value is the right
-        // one.
+        // Nodes learn at different times how far forwarding has come, so the highest timestamp is
+        // the right one.
         target.forwarded_until = later(target.forwarded_until, other.forwarded_until);
         for (tenant, from_s) in other.backlogs {
             let known_s = target.backlogs.entry(tenant).or_insert(from_s);
@@ -297,8 +300,9 @@ impl Sites {
         target.health.merge(other.health);
     }
 
-    /// Sets the states and lags as of `now_ns`, and adds a problem for each failing or lagging
-    /// site. `interval` is the forwarding interval.
+    /// Computes, as of `now_ns`, whether each remote site and forwarding target is up, and how far
+    /// forwarding lags behind. Adds a problem for each that fails or lags. `interval` is the
+    /// forwarding interval.
     pub fn evaluate(&mut self, interval: Duration, now_ns: i64) {
         let now_s = seconds(now_ns);
         for remote in &mut self.remotes {

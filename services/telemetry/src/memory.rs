@@ -23,8 +23,8 @@ pub(super) fn shares(text: &mut Exposition, s: &Scrape<'_>) {
     text.by(GAUGE, "m3ring_memory_share_limit_bytes", "purpose", help, &limits);
 }
 
-/// The bytes in use for a share of the memory limit; `None` if the share is only a threshold, which
-/// holds no memory.
+/// The bytes in use for `share`, a part of the memory limit with one purpose, such as the query
+/// cache. `None` if `share` is only a threshold, which holds no memory.
 pub(super) fn used_bytes(share: Share, s: &Scrape<'_>) -> Option<u64> {
     Some(match share {
         Share::UnflushedSamples => s.sum(|core| core.unflushed_bytes),

@@ -12,7 +12,8 @@ use std::path::Path;
 /// The keys of a kubeconfig user that would run a program or impersonate another user.
 const UNSUPPORTED: [&str; 3] = ["exec", "auth-provider", "as"];
 
-/// `text` is the contents of the file at `path`.
+/// Reads the API server's address and the credentials from the current context of a kubeconfig
+/// file. `text` is the contents of the file at `path`.
 pub fn read_kubeconfig(
     path: &Path,
     text: &str,
@@ -88,7 +89,8 @@ fn read_user(user: &Fields<'_>, connection: &mut Connection) -> Result<(), Confi
     Ok(())
 }
 
-/// The value of `KEY-data`, or else the file that `key` names.
+/// Reads a certificate or private key: the base64 value of the field `{key}-data`, or else the path
+/// in the field `key`.
 fn pem(fields: &Fields<'_>, key: &str) -> Result<Option<Secret>, ConfigError> {
     let data_key = format!("{key}-data");
     let Some(data) = fields.text(&data_key)? else {

@@ -62,7 +62,8 @@ impl<B: Backend> Restorer<'_, B> {
 
         for (name, rules) in &rules {
             let mut stored = by_name.remove(*name).unwrap_or_default();
-            // An earlier attempt may have adopted alerts that have ended since.
+            // An earlier attempt to restore may have left alerts in the rules that have ended
+            // since, so they are cleared.
             for rule in rules {
                 let mut state = rule.state.borrow_mut();
                 state.alerts.active.clear();
@@ -126,8 +127,9 @@ impl<B: Backend> Restorer<'_, B> {
         Ok(found)
     }
 
-    /// Runs the range function `function` on `metric` over the outage tolerance. The function must
-    /// return Unix times in seconds; they are converted to milliseconds.
+    /// Runs the range function `function` on `metric`, looking back by the outage tolerance plus
+    /// the query offset. The function must return Unix times in seconds; they are converted to
+    /// milliseconds.
     async fn read_times(
         &self,
         function: &str,
@@ -141,7 +143,7 @@ impl<B: Backend> Restorer<'_, B> {
         let elements = self.reader().vector(&expr, self.time_ms).await?;
         self.memory.borrow_mut().grow(elements_bytes(&elements))?;
 
-        // Anyone may have written these series, with any value.
+        // The time is clamped, since any client may have written these series, with any value.
         let to_ms = |seconds: f64| ((seconds * 1000.0).round() as i64).min(self.time_ms).max(0);
         Ok(elements.iter().map(|one| (without_name(&one.labels), to_ms(one.value))).collect())
     }
@@ -189,8 +191,9 @@ impl<B: Backend> Restorer<'_, B> {
         unavailable
     }
 
-    /// Runs `rule` at the times that `turn_of` picks for the stored alerts that could be its own.
-    /// The rule adopts each stored alert that it produces, and its labels are added to `adopted`.
+    /// Runs `rule` at the evaluation times that `turn_of` picks for the stored alerts that could be
+    /// its own. Each stored alert that the rule produces is restored into the rule's state, and the
+    /// alert's labels are added to `adopted`.
     async fn rerun(
         &self,
         rule: &ActiveRule,
@@ -228,17 +231,18 @@ impl<B: Backend> Restorer<'_, B> {
         Ok(())
     }
 
-    /// Gives the `rules` the stored alerts that no query has reproduced, if `is_own` accepts them
-    /// and their labels fit. Without a query result, an alert's value is NaN, and its annotations
-    /// are expanded with the alert's own labels.
+    /// Restores into `rules` the stored alerts that no rule's query has produced again, if `is_own`
+    /// accepts them and they have the rule's constant labels. Without a query result, an alert's
+    /// value is NaN, and its annotations are expanded with the alert's own labels.
     async fn adopt_unseen(
         &self,
         rules: &[&ActiveRule],
         stored: &mut StoredAlerts,
         is_own: &dyn Fn(&Stored) -> bool,
     ) {
-        // Rules with more fixed labels choose first, and among equals the rule with the longest
-        // `keep_firing_for`, which best explains an alert without a result.
+        // Rules with more constant labels get the first pick of the stored alerts. Among equals,
+        // the rule with the longest `keep_firing_for` does, which best explains an alert that no
+        // query result has.
         let mut rules = rules.to_vec();
         rules.sort_by_key(|rule| (rule.fixed_labels().count(), rule.source.keep_firing_for_ms));
 

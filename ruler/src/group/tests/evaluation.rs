@@ -47,7 +47,8 @@ fn rules_run_together_unless_they_read_their_group_or_have_failed() {
 
 #[test]
 fn a_rule_that_becomes_slow_has_its_own_time_and_leaves_its_batch() {
-    // At 200 ms the slow rule's batch still finishes. At 2000 ms the batch is canceled.
+    // The rules' queries run concurrently as one batch. If the slow one takes 200 ms, the batch
+    // still finishes. At 2000 ms the batch is canceled.
     for slow_ms in [200, 2000] {
         let world = World::new(&["x 1 2 3 4"]);
         let group = group(
@@ -73,7 +74,8 @@ fn rules_with_large_results_run_alone() {
     let pool = crate::memory::Pool::new("results", 1 << 20, |_| true);
     let group = memory::group_in(&pool, "rules: [{record: a, expr: x}, {record: b, expr: x}]");
 
-    // The third turn finds out that the results have grown, and repeats their queries.
+    // The third evaluation finds the results too large for a concurrent batch, and repeats both
+    // queries one by one.
     for (turn, queries) in [(0, 2), (1, 2), (2, 4), (3, 2)] {
         world.run(&group, turn..turn + 1);
         assert_eq!(world.calls.take().matches('q').count(), queries, "turn {turn}");

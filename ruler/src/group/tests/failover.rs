@@ -2,8 +2,8 @@
 
 use super::*;
 
-/// Lets a new leader take over the group before `turn`. Returns the group's new state, and the
-/// missed turns that the leader has evaluated afterwards.
+/// Simulates another node taking over the group before evaluation number `turn`. Returns the
+/// restored state, and the numbers of the missed evaluations that the node has backfilled.
 fn take_over(world: &World, keys: &str, turn: i64) -> (GroupState, Vec<i64>) {
     let group = group(keys);
     let restored = block_on(group.restore(at(&group, turn), world)).unwrap();
@@ -16,8 +16,8 @@ const SERIES: [&str; 3] =
 const RULES: &str = "rules: [{record: a, expr: x > 0}, {alert: A, expr: a, for: 2m}, \
     {record: b, expr: 'a{i=\"a\"}'}, {record: b, expr: 'a{i!=\"a\"}'}, {record: c, expr: b * 2}]";
 
-/// Interrupts each turn at each await point, continues with the group that `resume` returns, and
-/// compares the recorded series with those of an uninterrupted run.
+/// Interrupts each of several evaluations at each await point, continues with the group that
+/// `resume` returns, and compares the recorded series with those of an uninterrupted run.
 fn compare_interrupted(keys: &str, resume: impl Fn(&World, GroupState, i64) -> GroupState) {
     let recorded = |world: &World| {
         ["a", "b", "c", "timestamp(c)"].map(|expr| world.values(expr, &group(keys), 0..8))
@@ -349,8 +349,8 @@ fn an_alert_that_fires_during_the_takeover_is_restored_as_firing() {
     world.calls.take();
 
     let new = group(keys);
-    // The old leader fires the alert during the new leader's fourth query. The first three queries
-    // have already read the states of the alerts.
+    // The node that had the group before fires the alert during the new node's fourth query. The
+    // first three queries have already read the states of the alerts.
     let finish_turn = || {
         if *world.calls.borrow() == "qqqq" {
             assert_eq!(world.run(&old, 2..3), "2+A");

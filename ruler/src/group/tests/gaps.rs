@@ -16,7 +16,8 @@ fn target(instance: &str) -> Target {
     }
 }
 
-/// Two targets of the job `j`, whose scraping has resumed just before a turn.
+/// A test backend with two targets of the job `j`, whose scraping has resumed just before
+/// evaluation number `resumed_turn`.
 fn scraped(series: &[&str], resumed_turn: i64) -> World {
     let scraping = Scraping {
         targets: Arc::new(["a", "b"].into_iter().map(target).collect()),
@@ -31,7 +32,8 @@ fn of(name: &str, instance: &str, values: &str) -> String {
     format!("{name}{{job=\"j\", instance=\"{instance}\", i=\"{instance}\"}} {values}")
 }
 
-/// A world in which the targets were not scraped in the turns 4 to 10, with `up` and `more` series.
+/// A test backend whose two targets were not scraped for the evaluations 4 to 10. It has their
+/// `up`, and the series in `more`.
 fn after_downtime(more: &[String]) -> World {
     let up = ["a", "b"].map(|instance| of("up", instance, "1x3 _x7 1x20"));
     scraped(&Vec::from_iter(up.iter().chain(more).map(String::as_str)), 11)
@@ -107,7 +109,8 @@ fn recording_rules_leave_the_gap_unless_a_sender_has_their_inputs() {
         assert!(block_on(group.fill(at(&group, turn), &world)));
     }
 
-    // Turn 4 is still recorded: its scrape is the first that is missing, and is not overdue yet.
+    // Evaluation 4 still records a sample: its scrape is the first that is missing, and is not
+    // overdue yet.
     let count = |name| world.values(&format!("count_over_time({name}[1h])"), &group, 13..14);
     assert_eq!(["availability", "copy", "growth"].map(count), ["6", "12", "5"]);
     assert_eq!(world.values("min_over_time(availability[1h])", &group, 13..14), "1");
@@ -257,7 +260,7 @@ fn a_second_event_does_not_end_the_wait_for_the_second_scrape() {
 fn an_extra_scrape_does_not_complete_a_range_that_begins_in_a_gap() {
     let errors = of("errors", "a", "600+60x3 _x7 1260+60x9");
     let world = after_downtime(&[errors]);
-    // The extra scrapes are between the turns 11 and 12.
+    // The extra scrapes are between the evaluations 11 and 12.
     let extra_ms = START_MS + 11 * MINUTE;
     world.memory.load(&of("up", "a", "1 1"), extra_ms, 1_000).unwrap();
 
@@ -309,7 +312,7 @@ fn no_backlog_is_awaited_for_a_target_that_its_job_no_longer_has() {
     assert!(block_on(group.has_caught_up(outage, false, now_ms, &mut [].into(), &world)));
 }
 
-/// A node that has imported `series` of a Prometheus, which has stopped just before turn 3.
+/// A node that has imported `series` of a Prometheus, which has stopped just before evaluation 3.
 fn after_replacement(series: &[&str]) -> World {
     World { prometheus_stopped_ms: Some(START_MS + 3 * MINUTE - 20_000), ..World::new(series) }
 }
@@ -323,8 +326,8 @@ fn a_pending_alert_of_prometheus_fires_no_earlier_than_it_would_have_there() {
         world.memory.load(line, begun_s * 1000, 55_000).unwrap();
     }
 
-    // The alert fires in turn 6, because at the time that turn 5 queries, the condition has held
-    // for only 170 s.
+    // The alert fires in evaluation 6, because at the time that evaluation 5 queries, the condition
+    // has held for only 170 s.
     let group = aligned("{alert: A, expr: x > 0, for: 3m}");
     block_on(group.restore(at(&group, 3), &world)).unwrap();
     assert_eq!(world.run(&group, 3..7), "6+A");
@@ -354,7 +357,8 @@ fn a_slowly_recorded_metric_is_not_absent_between_prometheus_and_the_node() {
     let groups = [(id, CompiledGroup::unlimited(&slow, &Labels::default()))].into();
     world.index = Arc::new(RuleIndex::new(&groups, &RuleIndex::default(), 0));
 
-    // The slow group would record `r` in turn 7, so `r` counts as absent only from turn 8 on.
+    // The slow group would record `r` at the time of evaluation 7, so `r` counts as absent only
+    // from evaluation 8 on.
     assert_eq!(world.run(&aligned("{alert: A, expr: absent(r)}"), 4..9), "8+A");
 }
 

@@ -36,8 +36,8 @@ impl Source {
         }
     }
 
-    /// Asserts that the group has not allocated too often since its last pause. Then runs `work`,
-    /// whose allocations do not count against the group.
+    /// Asserts that the group has not made too many allocations since it last yielded. Then runs
+    /// `work`, whose allocations do not count against the group.
     fn between_slices<T>(&self, work: impl FnOnce() -> T) -> T {
         let count = self.heap.usage().allocations - self.allocations_at_pause.get();
         assert!(count <= ALLOCATIONS_PER_SLICE_MAX, "{count} allocations without a pause");
@@ -84,7 +84,7 @@ fn pool() -> Arc<Pool> {
     Pool::new("alerts", POOL_BYTES, |_| true)
 }
 
-/// A group that belongs to a new tenant, whose account is in the pool `results`.
+/// A rule group of a new tenant, whose results count against the memory pool `results`.
 pub(super) fn group_in(results: &Arc<Pool>, keys: &str) -> GroupState {
     let accounts = Accounts {
         results: results.open_account(Owner::Tenant),

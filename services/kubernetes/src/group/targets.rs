@@ -209,7 +209,7 @@ impl Group {
         true
     }
 
-    /// The ports of pods that their service does not list are targets too.
+    /// Visits a target for each container port of `pods` that their service does not list.
     fn visit_other_ports(&self, pods: &CoveredPorts<'_>, visit: &mut Visit<'_>) -> ControlFlow<()> {
         for (pod, covered) in pods.values().filter(|(pod, _)| !pod.status.pod_ip.is_empty()) {
             for container in containers_of(pod) {
@@ -290,7 +290,8 @@ fn visit_ingress(Ingress { spec, .. }: &Ingress, visit: &mut Visit<'_>) -> Contr
     Continue(())
 }
 
-/// `*.example.com` matches `a.example.com`, but neither `example.com` nor `a.b.example.com`.
+/// Whether `host` equals `pattern` or matches its wildcard. `*.example.com` matches
+/// `a.example.com`, but neither `example.com` nor `a.b.example.com`.
 fn matches_host(pattern: &str, host: &str) -> bool {
     let domain = host.split_once('.').map(|(_, domain)| domain);
     pattern == host || domain.is_some() && pattern.strip_prefix("*.") == domain

@@ -28,8 +28,9 @@ impl Entry {
         self.sources.iter().all(|source| source.has_succeeded())
     }
 
-    /// A description of what is wrong with this entry's Alertmanagers, if anything. An empty static
-    /// list is not reported, since it may be intended.
+    /// A description of what is wrong with the Alertmanagers that were `found` for this entry of
+    /// `alerting.alertmanagers`, if anything. An empty static list is not reported, since it may be
+    /// intended.
     fn fault(&self, found: &Found) -> Option<String> {
         if let Some(invalid) = &found.invalid {
             return Some(format!("leaves out the Alertmanager {invalid}"));
@@ -65,8 +66,9 @@ impl Manager {
         });
     }
 
-    /// Brings `entries` in line with the configuration: starts the discoveries of new entries,
-    /// stops unused ones, and updates the Alertmanagers if anything has changed.
+    /// Brings `entries` in line with the configured `alerting.alertmanagers`: starts service
+    /// discovery for new entries, stops unused discoveries, and updates the Alertmanagers if
+    /// anything has changed.
     async fn follow_entries(&self, entries: &mut Vec<Entry>, changed: &Rc<Notify>) {
         let mut configs = self.env.config().ruler.alertmanagers();
         configs.extend_from_slice(&self.discoverer.operator.output().alertmanagers);
@@ -124,7 +126,8 @@ impl Manager {
         self.changed.notify_waiters();
     }
 
-    /// See [`m3_state::ruler::Assignment::alertmanagers`].
+    /// The URL of each discovered Alertmanager, with the index of its entry in
+    /// `alerting.alertmanagers`.
     pub(super) fn active_alertmanagers(&self) -> Vec<(usize, Url)> {
         let all = self.alertmanagers.borrow();
         let entries = all.iter().enumerate();

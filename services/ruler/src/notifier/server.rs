@@ -52,7 +52,7 @@ impl Server {
         }
     }
 
-    /// Reads the files that requests need.
+    /// Reads and caches the secret and certificate files that requests to this Alertmanager need.
     pub(super) async fn prepare(&self) -> Result<(), CredentialsError> {
         if let Some(oauth2) = self.config.oauth2() {
             prepare_credentials(&oauth2.client.connection).await?;

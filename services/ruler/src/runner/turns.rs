@@ -52,8 +52,9 @@ pub(super) async fn run(group: &LedGroup, next_ms: i64, restored: Restored) -> b
 fn surroundings(group: &LedGroup) -> Surroundings {
     let env = &group.env;
     let query_offset_ms = group.state().query_offset_ms();
-    // The time is read before the outages. In the other order, a pause between the two reads would
-    // give a time after the pause, without the outage that the pause is.
+    // The time is read before the outages. In the other order, if the process were paused between
+    // the two reads, the result would have a time after the pause, but would not report the pause
+    // as an outage.
     let now_ms = env.now_ms();
     Surroundings {
         now_ms,
@@ -158,9 +159,9 @@ impl Performer<'_> {
         group.state.replace(stored).end_failure(group.env.now_ms(), &group.backend());
     }
 
-    /// Fires the pending alerts that another leader has already fired. After an outage, two leaders
-    /// may disagree on how long an alert was pending, and a firing alert must not become pending
-    /// again.
+    /// Fires the pending alerts that another node has already fired for this group. After an
+    /// outage, two nodes may disagree on how long an alert was pending, and a firing alert must not
+    /// become pending again.
     async fn adopt_firing(&self, turn_ms: i64) {
         let group = self.group;
         let state = group.state();
@@ -186,8 +187,8 @@ impl Performer<'_> {
         if stops_waiting {
             backend.late_inputs.stop_waiting();
         }
-        // If reading the stored state has failed, that copy is kept, since it counts the failed
-        // attempts.
+        // `stored` is a second copy of the group's state, read from storage. It is kept only if
+        // reading it has failed, since it counts the failed attempts.
         if backend.error.is_none() {
             self.stored = None;
         }
@@ -221,7 +222,7 @@ impl Performer<'_> {
         group.limited(group.state().fill_in_part(turn_ms, &group.backend())).await;
     }
 
-    /// Logs the first of consecutive turns in which a rule fails.
+    /// Logs a rule's error, unless the group's previous evaluation had a failure too.
     fn log_failure(&mut self, counts: &Counts) {
         let was_failing = std::mem::replace(&mut self.was_failing, counts.failures > 0);
         if !self.was_failing || was_failing {

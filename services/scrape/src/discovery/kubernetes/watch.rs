@@ -310,8 +310,8 @@ impl<'a> Session<'a> {
                 self.version = None;
             }
 
-            // A watch may have worked until just before it broke or first timed out, so its failure
-            // counts from now. Any other failure counts from the start of the request.
+            // A watch may have worked until just before it broke or first timed out, so it is taken
+            // to be failing from now on. Any other request is taken to be failing since it began.
             let is_first_silence = self.verb == "watch" && self.silent_count <= 1;
             let since = if is_first_silence { time::now() } else { begun };
             let since = self.watch.failing_since.get().unwrap_or(since);
