@@ -76,7 +76,7 @@ impl Membership {
         }
     }
 
-    /// The id of the node's site.
+    /// The id of the node's site, which is its cluster, or the node itself if it is standalone.
     #[must_use]
     pub const fn site(&self) -> &Rc<Cell<SiteId>> {
         &self.site
@@ -111,7 +111,8 @@ impl Membership {
         self.others.replace(Some(Rc::new(others)));
     }
 
-    /// The placement and the node's progress in it; `None` on all cores but the first.
+    /// The placement and this node's progress in it, for the statistics; `None` on all cores but
+    /// core 0.
     pub fn placement_stats(&self) -> Option<PlacementStats> {
         let others = self.others().filter(|_| self.core.port.core() == CoreId::FIRST)?;
         Some(PlacementStats {

@@ -20,7 +20,7 @@ pub(super) struct Writer<'a> {
     pub skips_undecided: bool,
 }
 
-/// Removes the samples of a rewritten batch that are not to be stored.
+/// Removes from a relabeled batch the samples that are not to be stored.
 fn retain(rewritten: Rewritten, batch: &mut WriteBatch, verdicts: Option<Verdicts>) -> Removed {
     let Some(verdicts) = verdicts else { return rewritten.retain(batch, None) };
     let mut removed = rewritten.retain(batch, Some(&verdicts.elected));

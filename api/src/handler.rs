@@ -110,8 +110,8 @@ impl HttpHandler {
     }
 
     /// Runs a call, and turns a panic into an error. For a read, it stores a guard in `listed`.
-    /// Until that guard is dropped, the read is listed as running and keeps its tenant's query
-    /// slot.
+    /// Until that guard is dropped, the read is listed as running, and counts against its tenant's
+    /// limit on concurrent queries.
     async fn run_call(
         &self,
         call: Call,
@@ -179,7 +179,8 @@ impl HttpHandler {
         response
     }
 
-    /// Quarantines the body and exits the node, after a panic while the request was stored.
+    /// After a panic while a write was being stored: saves the request's body, so that the node
+    /// rejects it in future, and exits the process.
     async fn crash(&self, half_stored: HalfStored, request: &Request) -> ! {
         let HalfStored(panicked) = half_stored;
         self.calls.core.shared.quarantine.keep(request.body.clone(), &panicked).await;
@@ -200,8 +201,9 @@ impl HttpHandler {
     }
 }
 
-/// Whether a write is a remote write that another site forwards. A forwarded request to another
-/// protocol's endpoint does not count: its errors come from the wrong URL, not from its samples.
+/// Whether a write is a remote write that another m3ring cluster or standalone node (a site)
+/// forwards. A forwarded request to another protocol's endpoint does not count: its errors come
+/// from the wrong URL, not from its samples.
 fn is_from_site(call: &WriteCall) -> bool {
     call.options.forwarded_by.is_some() && call.format == Format::RemoteWrite
 }
@@ -232,8 +234,8 @@ impl Handler for HttpHandler {
             None => Ok(()),
         };
         let admitted = authorized.and_then(|()| self.origins.check(self.listener, request));
-        // Do this after the origin check, which must not mistake a tenant's name for an
-        // authenticated user.
+        // Identify the tenants after the origin check, which must not mistake a tenant's name for
+        // an authenticated user.
         let admitted = admitted.and_then(|()| self.calls.identify_tenants(self.listener, request));
         admitted.map_err(|error| Api::reject(self.listener, request, error))
     }
@@ -299,8 +301,9 @@ impl Handler for HttpHandler {
         let mut response = rendered.unwrap_or_else(|panicked| {
             ReplyFormat::plain(request).render(Err(internal(&panicked)))
         });
-        // Only responses to reads count against the client's limit on transfers. The response to a
-        // change is always sent, since the change has taken effect.
+        // Only responses to reads count against the client's limit on responses being sent. The
+        // response to a request that changes something is always sent, since the change has taken
+        // effect.
         if listed.is_some() || request.method == Method::Get {
             match self.calls.begin_transfer(request, response.body.len()) {
                 Ok(guard) => response.guard = guard,
@@ -317,7 +320,8 @@ impl Handler for HttpHandler {
         if let Some(count) = rejected {
             response.push_header(SAMPLES_REJECTED, count.to_string());
             if is_of_site {
-                // A site retries a 429 forever, so one series over the limit would block the rest.
+                // Another m3ring that forwards writes retries a 429 forever, so one series over the
+                // limit would block all its other samples.
                 response.status = 400;
             }
         }

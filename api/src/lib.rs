@@ -140,7 +140,8 @@ impl CallHandler {
         }
     }
 
-    /// Rejects a call that the node cannot serve yet or in its role, and waits for the replay.
+    /// Rejects a call that the node cannot serve yet, or that its configured role does not serve.
+    /// If the call needs the stored samples, waits until the commit log is replayed.
     async fn admit_call(&self, call: &Call) -> Result<(), ApiError> {
         if is_probe(call) {
             self.core.shared.liveness.check().map_err(not_ready)?;
@@ -149,7 +150,8 @@ impl CallHandler {
             self.membership.check_joined()?;
         }
         if !self.core.shared.settings.config.role.coordinates() && is_on_data(call) {
-            // With this status a sender keeps its samples until its URL is corrected.
+            // On a "not ready" error, a sender retries, and so keeps its samples until its URL is
+            // corrected.
             return Err(not_ready(NO_COORDINATOR));
         }
 
@@ -184,9 +186,9 @@ impl CallHandler {
         self.dispatch(call, body, None).await
     }
 
-    /// Passes a call to its endpoint; only writes and fragments read the `body`. The futures of all
-    /// but writes are boxed, because a connection reserves room for its largest future even while
-    /// it is idle.
+    /// Passes a call to its endpoint. Only writes, and the parts of queries that another cluster
+    /// pushes down (`Fragments`), read the `body`. The futures of all but writes are boxed, because
+    /// a connection reserves room for its largest future even while it is idle.
     async fn dispatch(
         &self,
         call: Call,

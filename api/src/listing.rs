@@ -6,7 +6,8 @@ use m3_coordinator::queries::{QueryDetails, QueryKind};
 use m3_http::api::{ApiError, Call, ErrorKind, MetadataCall, Selection, StatusCall, UsageCall};
 use m3_metric::Matcher;
 
-/// The entry of a call that reads series, without its client; `None` for any other call.
+/// Describes a call that reads series for the list of running queries; the caller adds who sent it.
+/// `None` for any other call.
 pub(crate) fn details_of(call: &Call) -> Option<QueryDetails> {
     Some(match call {
         Call::Query(call) => over(QueryKind::Query, call.text.clone(), call.time_ms, call.time_ms),
@@ -60,7 +61,8 @@ pub(crate) fn details_of(call: &Call) -> Option<QueryDetails> {
         Call::Families { caller, .. } if caller.restriction.is_some() => {
             without_range(QueryKind::Search, String::new())
         }
-        // No wildcard: a new read must not escape cancellation and the limits of tenants.
+        // No `_` pattern, so that the compiler reports a new kind of call: a read that is not
+        // listed would escape cancellation and the limits of tenants.
         Call::Write(_)
         | Call::DeleteSeries(_)
         | Call::CleanTombstones

@@ -289,7 +289,7 @@ pub(super) fn notes_of(notes: Notes) -> api::Notes {
         Limited::Resolution(text) | Limited::Remote(text) => text,
     });
 
-    // Several sites may report the same limit.
+    // Several of the clusters that a read fans out to may report the same limit.
     let mut seen = BTreeSet::new();
     let limited = limited.filter(|entry| seen.insert(entry.clone()));
     api::Notes {

@@ -43,7 +43,7 @@ impl Lifecycle {
         self.stopping.get()
     }
 
-    /// Lets all calls through from now on.
+    /// Records that the commit log is replayed, so that calls no longer wait for that.
     pub fn set_replayed(&self) {
         self.is_replayed.set(true);
         self.replayed.notify_waiters();
@@ -54,7 +54,7 @@ impl Lifecycle {
         self.is_replayed.get()
     }
 
-    /// Waits until all cores have replayed. Returns false if the node stops before.
+    /// Waits until all cores have replayed the commit log. Returns false if the node stops before.
     #[boxed]
     pub async fn replayed(&self) -> bool {
         loop {
@@ -66,7 +66,7 @@ impl Lifecycle {
         }
     }
 
-    /// How long `call` may wait for the replay; `None` if it does not need it.
+    /// How long `call` may wait for the replay of the commit log; `None` if it need not wait.
     pub(super) fn replay_wait_max(&self, call: &Call) -> Option<Duration> {
         match call {
             Call::Write(_)

@@ -85,7 +85,8 @@ impl StatusHandler {
                 object.end();
             }
             StatusCall::Series { selectors, focus, day, most, storage, timeout, caller } => {
-                // The counts would show the labels that are to be stripped.
+                // The cardinality counts would reveal the labels that the caller's restriction
+                // strips from results.
                 if caller.restriction.as_ref().is_some_and(|of| !of.strip.is_empty()) {
                     check_sees_all(&caller)?;
                 }

@@ -93,7 +93,7 @@ impl WriteHandler {
     /// Stores the samples of `body`.
     pub(super) async fn write(&self, call: &WriteCall, body: &[u8]) -> Result<Reply, ApiError> {
         if !self.accepts_writes {
-            // With this status a sender keeps its samples until its URL is corrected.
+            // On this error a sender retries, and so keeps its samples until its URL is corrected.
             return Err(not_ready(
                 "coordinator.filter.write rejects writes on this node: send them to another one, \
                  or set it to local_only",
@@ -130,8 +130,9 @@ impl WriteHandler {
     async fn admit_write<'a>(&'a self, call: &'a WriteCall) -> Result<Ingest<'a>, ApiError> {
         let options = &call.options;
         let tenant = call.user.as_deref().map_or(Tenant::OPERATOR, |user| &user.tenant);
-        // Skip relabeling for forwarded writes: the series must keep the labels that they have at
-        // the other site. A tenant must not be able to bypass the rules with that header.
+        // Skip relabeling for writes that another m3ring forwards: the series must keep the labels
+        // that they have there. Only an operator's writes qualify, or a tenant could bypass the
+        // rules by setting the header of forwarded writes.
         let skips_rules = options.is_forwarded && tenant.is_operator();
         let is_forwarded =
             options.is_forwarded && !self.relay.passes_on(options.forwarded_by.map(SiteId)).await;
@@ -194,7 +195,8 @@ impl WriteHandler {
             return Ok(stored);
         }
 
-        // The attempt without labels, the decoding and the storing may each take milliseconds.
+        // Let other tasks run between the steps. Trying to store the body without decoding its
+        // labels, decoding it fully, and storing it may each take milliseconds.
         write.turn.yield_if_long().await;
         let read = self.decode(BodyReader::read, call, body, &write.turn).await?;
         write.turn.end();
@@ -302,7 +304,8 @@ impl WriteHandler {
         }
     }
 
-    /// Sends a body's metric metadata to core 0, unless this core has sent it before.
+    /// Sends a body's metric metadata (type, unit and help) to core 0, unless this core has sent it
+    /// before.
     async fn forward_families(&self, families: &Families, user: Option<&User>) {
         if families.is_empty() {
             return;
@@ -420,8 +423,8 @@ impl Protocol for HttpWrite<'_> {
             self.turn.end();
         }
 
-        // After an attempt without labels has failed, the reader skips that attempt for the next
-        // bodies.
+        // Tell the reader whether the body could be stored without decoding its labels. After a
+        // failure, it decodes the labels of the next bodies straight away.
         let reader = &self.handler.reader;
         match needs_labels {
             Some(NeedsLabels::Inspected) => {}
@@ -508,9 +511,10 @@ impl DecodeQueue {
     }
 }
 
-/// When the response to a write counts the samples that rules hide or discard. That is always so
-/// for imports, which include the text format (`/api/v1/import/prometheus`). Influx line protocol
-/// has no import endpoint, so its writes are examined if they have old samples.
+/// Decides when the response to a write must count the samples that rules hide or discard. For
+/// imports, which include the text format (`/api/v1/import/prometheus`), it always must. Influx
+/// line protocol has no import endpoint, so for its writes they are counted if the write has old
+/// samples.
 const fn examination_of(call: &WriteCall) -> Examination {
     match call.format {
         _ if call.options.is_import => Examination::Always,

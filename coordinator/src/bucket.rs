@@ -223,7 +223,8 @@ impl BucketManager {
         }
     }
 
-    /// Does one round in a namespace. Returns false if it had nothing to do.
+    /// Does the next piece of work on a namespace's block files in the bucket, such as uploading
+    /// those of one time range. Returns false if it had nothing to do.
     async fn step(&self, namespace: NamespaceId) -> Result<bool, BucketError> {
         let _purging = self.purging.acquire(1).await;
         let Some(listing) = self.refresh_listing(namespace).await? else { return Ok(false) };
@@ -242,7 +243,8 @@ impl BucketManager {
             }
         }
 
-        // Local samples may be removed only after the claim lists the objects that have them.
+        // Local samples may be removed only after this node's claim, the list that protects its
+        // objects from garbage collection, names the objects that have those samples.
         let claimed = self.with_summary(namespace, |summary| summary.claimed);
         if claimed != Some(self.claim_fingerprint(&listing.inventory)) {
             return Ok(false);
@@ -270,9 +272,10 @@ impl BucketManager {
         done
     }
 
-    /// Renews the claim if it is outdated, and then does one piece of work on stubs: adopts peers'
-    /// objects, restores corrupt stubs, or downloads a period if `is_idle`. Returns whether any
-    /// stub has changed.
+    /// Does one piece of work on stubs, the local files with the labels and index of objects in the
+    /// bucket. First it renews the node's claim (its list of objects to keep) if that is outdated.
+    /// Then it writes stubs for objects that peers have uploaded, or restores corrupt stubs, or, if
+    /// `is_idle`, downloads the objects of one time range. Returns whether any stub has changed.
     async fn step_on_stubs(&self, listing: &Listing, is_idle: bool) -> Result<bool, BucketError> {
         let Listing { inventory, corrupt_stubs } = listing;
         let namespace = inventory.namespace;
@@ -298,7 +301,8 @@ impl BucketManager {
         self.download(inventory, next.stub.object.range_ns).await
     }
 
-    /// Replaces the stubs of one period by local files.
+    /// Downloads the bucket's objects for `range_ns`. The full block files replace the stubs, which
+    /// have only the objects' labels and index.
     async fn download(
         &self,
         inventory: &Inventory,
@@ -315,8 +319,9 @@ impl BucketManager {
         self.run_round(inventory.namespace, None, jobs).await
     }
 
-    /// The next round of jobs for a namespace, if any. While no work is pending and no file
-    /// changes, planning is skipped for [`IDLE_LOOKS`] checks.
+    /// Plans the next jobs on the bucket for a namespace, such as uploads; `None` if there are
+    /// none. While no work is pending and no file changes, planning is skipped for [`IDLE_LOOKS`]
+    /// checks.
     fn plan(&self, inventory: &Inventory, situation: &Situation) -> Option<Round> {
         let fingerprint = inventory.fingerprint();
         let is_current = |(of, at): (u64, Duration)| {
@@ -388,8 +393,9 @@ impl BucketManager {
         Ok(())
     }
 
-    /// For `clean_tombstones`: rewrites the objects that contain deleted samples, as far as this
-    /// node is the first among their replicas in the order of uploading.
+    /// For `clean_tombstones`: rewrites the objects in the bucket that contain deleted samples. The
+    /// replicas of each object have an order in which they may upload it, and this node rewrites
+    /// only the objects for which it comes first.
     pub(crate) async fn rewrite_deleted(&self, namespace: NamespaceId) -> Result<(), BucketError> {
         loop {
             let _purging = self.purging.acquire(1).await;

@@ -117,8 +117,9 @@ impl Deleter {
         }
 
         let mut namespaces: Vec<_> = namespaces.into_iter().collect();
-        // Delete from the namespaces that downsampling reads last. That triggers recomputing the
-        // windows from the remaining samples, and the new values must not be deleted again.
+        // The namespaces that are the input of downsampling come last. Deleting from them triggers
+        // recomputing the downsampled values from the remaining samples, and the new values must
+        // not be deleted again.
         namespaces.sort_by_key(|id| [what.source, what.inputs].contains(&Some(*id)));
 
         let SearchRequest { start_ms, end_ms, .. } = request;
@@ -318,8 +319,8 @@ impl Deleter {
         cleaned
     }
 
-    /// Removes deleted samples from the objects of a namespace, and then from its files. The files
-    /// are cleaned also if the bucket fails.
+    /// Removes a namespace's deleted samples from its objects in the bucket, and then from its
+    /// local files. The local files are cleaned also if the bucket fails.
     async fn clean(&self, namespace: NamespaceId) -> Result<(), CoordinatorError> {
         let of_objects = match self.bucket.get() {
             Some(bucket) => Box::pin(bucket.rewrite_deleted(namespace)).await,

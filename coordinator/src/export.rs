@@ -187,7 +187,8 @@ impl Export {
             match self.read(&piece, &mut bytes).await {
                 Ok(Ok(mut series)) => batch.append(&mut series),
                 Ok(Err(excess)) => self.pieces.divide(piece, excess),
-                // The piece may fit after the batch so far has been sent and freed.
+                // This read may fit into memory after the series collected so far have been sent
+                // and freed.
                 Err(error) if lacks_memory(&error) && !batch.is_empty() => {
                     self.pieces.put_back(piece);
                     break;
@@ -211,7 +212,9 @@ impl Export {
         Ok(batch)
     }
 
-    /// Reads a piece, and adds its memory to the `held_bytes` of the batch.
+    /// Reads one `piece` of the export (some series in a time range), and adds its memory to
+    /// `held_bytes`. The inner error says that the piece has too many series or samples, and must
+    /// be divided.
     async fn read(
         &mut self,
         piece: &Piece,
@@ -296,8 +299,8 @@ impl PieceReader {
         Ok((start_ms.max(Timestamp(first_ns).to_ms()), end_ms.min(Timestamp(last_ns).to_ms())))
     }
 
-    /// Runs `work` with the owners of the data, within the timeout. An export takes long and is not
-    /// urgent, so a lack of memory only delays it.
+    /// Runs `work` with the replicas that are chosen to serve the read, within the timeout. An
+    /// export takes long and is not urgent, so a lack of memory only delays it.
     async fn with_owners<T>(
         &self,
         mut work: impl AsyncFnMut(&Owners, RequestLimits) -> Result<T, CoordinatorError>,
@@ -381,9 +384,9 @@ impl PieceReader {
         }
     }
 
-    /// Reads a piece. Returns its series, and the number of series that matched, including those
-    /// without samples. The inner error says whether the piece has too many series or too many
-    /// samples, and must be divided.
+    /// Reads one `piece` of the export (some series in a time range). Returns its series, and the
+    /// number of series that matched, including those without samples. The inner error says whether
+    /// the piece has too many series or too many samples, and must be divided.
     async fn read(
         &self,
         piece: &Piece,
@@ -405,8 +408,8 @@ impl PieceReader {
                 series_max: series_max.saturating_add(1),
                 cut: false,
                 samples_max,
-                // A primary recognizes an export by this field and `for_query`
-                // (`Sharded::is_piece`).
+                // The replica that serves the read recognizes an export by this field and
+                // `for_query` (`Sharded::is_piece`).
                 is_counted: false,
                 shards: piece.shards(),
                 // With this field, the response says which limit is exceeded.
@@ -496,7 +499,8 @@ fn bytes_of(series: &Series) -> u64 {
     (size_of::<Series>() + series.labels.as_bytes().len()) as u64 + 16 * series.weight()
 }
 
-/// Sorts series by their labels, and joins the parts of each, which are in order of time.
+/// Sorts series by their labels, and concatenates the samples of those with equal labels, which
+/// must already be in order of time.
 async fn join(series: &mut Vec<Series>) {
     slices::sort_by(series, |a, b| a.labels.cmp(&b.labels)).await;
     slices::dedup_by(series, |later, earlier| {

@@ -33,7 +33,8 @@ pub(crate) trait ToOwner: Request {
         None
     }
 
-    /// The periods whose block files a replica needs to respond without another replica.
+    /// The time ranges, each in one namespace, whose block files a replica needs to respond without
+    /// another replica.
     fn periods(&self) -> Vec<Period> {
         Vec::new()
     }
@@ -142,8 +143,9 @@ pub(crate) struct NodeResults<T> {
     pub changes: Vec<Change>,
 }
 
-/// Sends each core its request, concurrently, and returns the responses in that order. The cores
-/// merge their samples with those of `second`. Dropping this cancels their work.
+/// Sends each core its request, concurrently, and returns the responses in that order. `second` has
+/// the samples of other replicas, which the cores merge with their own. Dropping the future cancels
+/// the cores' work.
 pub(crate) async fn send_each<R: ToOwner>(
     port: &Port<Message>,
     requests: impl IntoIterator<Item = (CoreId, R)>,
@@ -159,7 +161,8 @@ pub(crate) async fn send_each<R: ToOwner>(
     receive_all(replies).await
 }
 
-/// Like [`send_each`], but requests of concurrent fragments to the same core share one message.
+/// Like [`send_each`], for the parts of queries that cores evaluate on their own series. Concurrent
+/// requests to the same core share one message.
 pub(crate) async fn send_each_shared(
     (port, outbox): (&Port<Message>, &FragmentOutbox),
     requests: Vec<(CoreId, EvaluateFragment)>,

@@ -159,13 +159,15 @@ impl Fetcher {
         RequestTenants::new(&self.shared.tenants, &self.node.catalog(), &scope.names)
     }
 
-    /// A new memory account for a read. It also names the tenant whose time slices the read uses.
+    /// Starts counting the memory of a read. The result also names the read's tenant, to whom its
+    /// CPU time is charged.
     pub(crate) fn memory(&self, fetch: &FetchOptions) -> Arc<QueryMemory> {
         self.shared.storage.queries_memory.begin_for(self.tenants(fetch).owner(fetch.is_for_rule))
     }
 
-    /// The sites that a read of `selectors` asks; `None` if it is a read of this site alone. As in
-    /// M3, the limits of a fetch apply to each site by itself.
+    /// Plans which sites (this cluster and the configured remotes) a read of `selectors` asks;
+    /// `None` if it asks only this cluster. As in M3, the limits of a fetch apply to each site by
+    /// itself.
     pub(crate) fn sites<'a>(
         &self,
         kind: ReadKind,
@@ -192,7 +194,8 @@ impl Fetcher {
         SiteFanOut::plan((remotes, filter), &selectors, (limits, *deadline), storage, memory)
     }
 
-    /// Whether the reads of clients leave out this site's own series.
+    /// Whether clients' reads are configured to ask only the remotes, and to leave out the series
+    /// stored here.
     pub(crate) fn reads_only_remotes(&self) -> bool {
         self.remotes.get().is_some_and(|all| all.filters.read == crate::remote::Filter::RemoteOnly)
     }

@@ -97,7 +97,8 @@ impl Target {
         self.sender.settings.is_unnamed
     }
 
-    /// Sets the progress that the disk has. On core 0, before the first window is closed.
+    /// Sets how far samples have been forwarded to this target, as recorded on disk. Called on core
+    /// 0, before forwarding starts.
     pub fn start_from(&self, recorded: Progress) {
         self.recorded.set(Some(recorded));
     }
@@ -157,7 +158,8 @@ impl Forwarder {
         self.targets.get().map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// The length of a window, and how long it waits for samples after its end.
+    /// The length of the time windows in which samples are forwarded. It is also how long a window
+    /// waits for samples after its end.
     #[must_use]
     pub const fn interval(&self) -> Span {
         self.interval.get()
@@ -174,13 +176,14 @@ impl Forwarder {
         self.targets().iter().map(stats).collect()
     }
 
-    /// How far a target's windows are sent, as far as core 0 has heard.
+    /// Up to which time samples have been forwarded to `target`, as far as core 0 has heard.
     #[must_use]
     pub fn progress(&self, target: &Target) -> Option<Progress> {
         target.statuses.progress(self.interval()).or(target.recorded.get())
     }
 
-    /// Has all cores close the windows that end by `until_ns`.
+    /// Has all cores close the forwarding windows that end by `until_ns`. Samples that arrive for
+    /// those times afterwards are late, and are forwarded separately.
     #[boxed]
     pub async fn close(&self, until_ns: i64) -> Result<(), Gone> {
         let message = |back| ForwardMessage::Close(until_ns, back).into();
@@ -196,7 +199,8 @@ impl Forwarder {
         }
     }
 
-    /// Adopts the progress of the other nodes. On core 0.
+    /// Asks the other nodes how far they have forwarded to each target, and takes over their
+    /// progress. On core 0.
     pub(crate) async fn poll_all(&self) {
         for target in self.targets() {
             let _ = self.schedule(target).poll().await;
@@ -244,9 +248,10 @@ impl Forwarder {
         }
     }
 
-    /// Waits until every stored sample is in the journal. Replicas compare only their journals in a
-    /// digest read, which must cover every sample that was stored before its window was closed, or
-    /// before the note of its lateness was taken.
+    /// Waits until every stored write is in this core's journal, the list of recent batches. A
+    /// quorum read compares only the replicas' journals to find missing samples. So the journal
+    /// must cover every sample that was stored before its forwarding window was closed, or before
+    /// it was recorded as late.
     async fn wait_for_journal(&self) {
         if let Some(cluster) = self.fetcher.cluster.get() {
             cluster.journal.wait_for_stored().await;
@@ -267,7 +272,8 @@ impl Forwarder {
         }
     }
 
-    /// Sends the samples that the leader's request selects among this core's series.
+    /// Forwards to a remote write target the samples of this core's series that the request
+    /// selects. The request comes from the node that leads forwarding to that target.
     async fn send_samples(
         &self,
         pending: &CoreRequest<ForwardSamples>,
@@ -297,8 +303,9 @@ impl Forwarder {
 
         while from_ns <= last_ns && from_ns < i64::MAX {
             let range_ns = (from_ns, last_ns.min(from_ns.saturating_add(span_ns - 1)));
-            // Send the time of the windows with a backlog too. A backlog has all samples of its
-            // time span, and the target needs that time to keep them from undoing a deletion.
+            // Tell the target which time the samples are from, also for a backlog (samples
+            // postponed because their tenant was throttled). A backlog has all samples of its time
+            // span, and the target needs that time to keep them from undoing a deletion.
             let has_windows = request.omits_late || request.is_backlog;
             let window_ms = has_windows.then(|| Timestamp(from_ns).to_ms());
             let deferred = request.deferred.as_ref().map(|of| Rc::new(Deferred::new(of, range_ns)));

@@ -73,8 +73,8 @@ impl Avoidance {
         now.since(self.since) < self.span
     }
 
-    /// Whether the avoidance is in force, or ended less than its own length ago. A new fault then
-    /// counts as a repetition.
+    /// Whether reads still avoid the node, or stopped doing so less long ago than the avoidance
+    /// lasted. A new fault then counts as a repetition.
     fn is_recent(&self, now: Monotonic) -> bool {
         now.since(self.since) < 2 * self.span
     }

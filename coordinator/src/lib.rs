@@ -172,8 +172,8 @@ impl Coordinator {
         RequestTenants::new(&self.shared.tenants, &self.catalog(), names)
     }
 
-    /// Waits for the next time slice on this core for the tenants with these `names`. Without
-    /// names, the slice is one of the operators' share.
+    /// Waits for the next slice of CPU time on this core for the tenants with these `names`.
+    /// Without names, the time is charged to the operators, whose requests have no tenant.
     pub async fn turn_of(&self, names: &[String]) -> QueryTurn {
         self.node.turns().begin_for(self.limits_of(names).owner(false).as_ref()).await
     }
@@ -221,7 +221,7 @@ impl Coordinator {
         self.replica.get_or_init(|| Rc::new(new()));
     }
 
-    /// Sets the other sites that reads fan out to. Only the first call has an effect.
+    /// Sets the other clusters that reads fan out to. Only the first call has an effect.
     pub fn set_remotes(&self, remotes: Remotes) {
         self.fetcher.remotes.get_or_init(|| remotes);
     }

@@ -26,7 +26,8 @@ pub enum Work<'a> {
 }
 
 impl Work<'_> {
-    /// The priority of `node` for this work: the highest rank owns it. Never zero.
+    /// The priority of `node` for this cluster-wide work: the node with the highest rank does it.
+    /// Never zero.
     pub(crate) fn rank(self, node: &str) -> u64 {
         let node = node.as_bytes();
         let hash = match self {
@@ -42,13 +43,14 @@ impl Work<'_> {
         candidates.iter().max_by_key(|node| (self.rank(node), Reverse(*node)))
     }
 
-    /// Whether `node` would be the owner rather than `other`.
+    /// Whether `node` rather than `other` would be chosen to do this cluster-wide work.
     #[must_use]
     pub fn prefers(self, node: &Arc<str>, other: &Arc<str>) -> bool {
         (self.rank(node), Reverse(node)) > (self.rank(other), Reverse(other))
     }
 
-    /// Whether this node is the owner, among the storage nodes that are up.
+    /// Whether this node is the one that does this cluster-wide work, among the storage nodes that
+    /// are up.
     #[must_use]
     pub fn is_owned_in(self, cluster: &Cluster) -> bool {
         let Some(layout) = cluster.layout_of(Side::Storage) else { return false };

@@ -209,8 +209,9 @@ impl QueryEngine {
         let sites = self.fetcher.sites(ReadKind::Series, selectors, &context);
         let has_other_sites = sites.is_some();
 
-        // Other sites plan the query from its text, so their fragments would not match narrowed
-        // ones.
+        // Reduce the reads, as by adding matchers from the other operand of a join, only if no
+        // remote cluster takes part. A remote plans the query from its text, so its selectors would
+        // not match the changed ones.
         if strategy.rewrites && !has_other_sites {
             context.reads = plan.reduce_reads();
         }
@@ -285,7 +286,9 @@ impl QueryEngine {
         has_cores && plan.aggregates_on_cores()
     }
 
-    /// The partial results of this site, and of other `sites`, which get the `query`.
+    /// Evaluates the `fragments` (the parts of a query that run where the series are stored) in
+    /// this cluster, and in the remote `sites`, which get the `query`. Returns the partial results,
+    /// and the counters of changes to old samples by which the result cache validates them.
     async fn fetch_all(
         &self,
         fragments: &[Fragment],
@@ -322,8 +325,8 @@ impl QueryEngine {
         let fetch = &request.fetch;
         let mut shown_max = request.series_shown_max.filter(|limit| *limit > 0);
         if is_for_m3 {
-            // M3 has only the limit of the fetch, and its header takes precedence over the
-            // parameter.
+            // M3 has one limit, on the fetched series. Its header takes precedence over the
+            // parameter `limit`.
             if fetch.series_max.is_none() && request.series_shown_max.is_some() {
                 context.limits.series = shown_max.unwrap_or(u64::MAX);
             }
@@ -363,8 +366,8 @@ impl QueryEngine {
         self.fetcher.hold(&mut output.notes, bytes)
     }
 
-    /// Combines the partial results, taking turns with other queries. The inner error is that of
-    /// the evaluation itself.
+    /// Combines the cores' partial results into the query's result, yielding regularly to other
+    /// queries. The inner error is that of the evaluation itself.
     async fn evaluate(
         &self,
         mut evaluation: Evaluation,
@@ -456,8 +459,8 @@ const fn may_be_of_size(error: &CoordinatorError) -> bool {
     )
 }
 
-/// The request by which another site plans a query as this site has. The caller fills in the
-/// query's text.
+/// The request from which a remote cluster builds the same query plan as this one has. The caller
+/// fills in the query's text.
 fn for_other_sites(
     fetch: &FetchOptions,
     params: QueryParams,

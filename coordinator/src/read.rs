@@ -39,9 +39,9 @@ use std::sync::Arc;
 
 /// A request about series, which can be restricted to some shards.
 pub(crate) trait Sharded: ToOwner + ReadRpc {
-    /// The periods for which the primary compares journals with its second replicas, to learn
-    /// whether it lacks samples (a *digest read*). `None` if their samples must be merged in any
-    /// case.
+    /// The time ranges for a digest read: the replica that evaluates the request compares its list
+    /// of recent writes (its journal) with those of the other replicas in the quorum, to learn
+    /// whether it lacks samples. `None` if their samples must be merged in any case.
     fn digest_periods(&self) -> Option<Vec<Period>> {
         Some(self.to_raw().periods())
     }
@@ -52,14 +52,14 @@ pub(crate) trait Sharded: ToOwner + ReadRpc {
         false
     }
 
-    /// Whether the request reads a piece of an export. A piece is often far over its limits, and is
-    /// then divided and read again.
+    /// Whether the request is one of the reads into which an export is divided. Such a read is
+    /// often far over its limits, and is then divided further and repeated.
     fn is_piece(&self) -> bool {
         false
     }
 
-    /// Whether this response of one core shows that an export's piece has failed or is too large,
-    /// so that the other responses are useless.
+    /// Whether this response of one core shows that an export's read has failed or is too large, so
+    /// that the other responses are useless.
     fn rejects_piece(&self, _: &Self::Response) -> bool {
         false
     }
@@ -93,7 +93,8 @@ pub(crate) trait Sharded: ToOwner + ReadRpc {
         Ok(())
     }
 
-    /// What an error of the `primary` means for the read.
+    /// Converts an error of the replica that evaluates the request (the primary) into the error of
+    /// the read. By default it stays as it is.
     fn error_of_primary(error: ReadError, _primary: &str) -> ReadError {
         error
     }
@@ -102,7 +103,8 @@ pub(crate) trait Sharded: ToOwner + ReadRpc {
     fn set_shards(&mut self, shards: Arc<ShardSet>);
     /// How many series a core may read.
     fn set_series_max(&mut self, series_max: u64);
-    /// The request for the samples of a second replica.
+    /// The request for the raw samples that this request covers, to send to the other replicas of
+    /// the quorum.
     fn to_raw(&self) -> ReadRaw;
 }
 
@@ -183,8 +185,9 @@ sharded!(
     }
 );
 
-/// Turns the primary's error that its response is too large into an error of the query. Any other
-/// replica would have the same result, so trying another would not help.
+/// If `primary`, the replica that evaluates the read, reports that its response is too large, turns
+/// that into an error of the query. Any other replica would have the same result, so trying another
+/// would not help.
 fn oversized_as_query_error(error: ReadError, primary: &str) -> ReadError {
     match error {
         ReadError::Node { node, why, cause: Cause::TooLarge } if *node == *primary => {
@@ -241,7 +244,8 @@ impl Reader {
         }
     }
 
-    /// The cluster, and the layout that the read was planned with.
+    /// The cluster, and the nodes and cores of the placement that the read was planned with. `None`
+    /// on a standalone node.
     fn planned(&self) -> Option<(&Cluster, &Layout)> {
         self.cluster.as_deref().zip(self.layout.as_deref())
     }
@@ -251,8 +255,9 @@ impl Reader {
         self.planned().filter(|(cluster, _)| !cluster.is_me(node))
     }
 
-    /// Has the primary of a part serve a request. `series_max` has a limit for each of its cores,
-    /// or is empty if the request has one for all.
+    /// Has the replica `primary` serve a request for `shards`, consulting the replicas `second` for
+    /// the quorum. `series_max` has a limit for each of the primary's cores, or is empty if the
+    /// request has one for all.
     pub(crate) async fn read_part<R: Sharded>(
         &self,
         ReadPart { primary, second, shards }: ReadPart,
@@ -307,9 +312,9 @@ impl Reader {
         }
     }
 
-    /// Serves a request from this node's own data, once it has applied the deletions that the
-    /// `second` replicas know. A search returns the union of its replicas' results, so a replica
-    /// that has missed a deletion would otherwise bring its series back.
+    /// Serves a request from this node's own data, once it has applied the deletions that the other
+    /// replicas of the quorum (`second`) know. A search returns the union of its replicas' results,
+    /// so a replica that has missed a deletion would otherwise bring its series back.
     pub(crate) async fn read_after_deletions<R: ToOwner>(
         &self,
         second: &[Arc<str>],
@@ -343,7 +348,8 @@ impl Reader {
         Ok(NodeResults { node: None, responses, changes: Vec::new() })
     }
 
-    /// Serves a request from what this node and the `second` replicas have together.
+    /// Serves a request from this node's samples, merged with any that only the other replicas of
+    /// the quorum (`second`) have.
     pub(crate) async fn read_as_primary<R: Sharded>(
         &self,
         request: R,
@@ -351,8 +357,9 @@ impl Reader {
         series_max: Vec<u64>,
         limits: &RequestLimits,
     ) -> Result<NodeResults<R::Response>, ReadError> {
-        // Read the change counters here, unless this is a standalone node and the counters of all
-        // series are wanted. Its cores report those with their responses.
+        // The result cache needs the counters of changes to old samples. Read them here, unless
+        // this is a standalone node and the counters of all series are wanted: its cores report
+        // those with their responses.
         let tenant = limits.exclusive_tenant();
         let has_changes =
             tenant.is_some() || !limits.metrics.is_empty() || self.planned().is_some();
@@ -379,8 +386,8 @@ impl Reader {
                 let (mut series, to_merge) = digests.await?;
                 series.append(&mut other_side);
 
-                // Second replicas send their samples without a limit. So first check on this node's
-                // own samples that an export's piece is not too large.
+                // The other replicas send their samples without a limit. So for an export, first
+                // check on this node's own samples that the read is not too large.
                 if request.is_piece() && !to_merge.is_empty() {
                     let own =
                         Box::pin(self.read_cores(&request, &series_max, limits, None)).await?;
@@ -402,9 +409,10 @@ impl Reader {
         Ok(NodeResults { node: None, responses, changes })
     }
 
-    /// Reads the samples of the other side (the storage nodes or the aggregator tier), if this side
-    /// may lack some. The tier gets no samples of a series until a rule needs them. While there is
-    /// a tier, the storage nodes get no samples that rules drop after aggregating them.
+    /// For downsampling: an aggregator node reads samples from the storage nodes, or a storage node
+    /// from the aggregator tier, if it may lack some. The tier gets no samples of a series until a
+    /// rule needs them. While there is a tier, the storage nodes get no samples that rules drop
+    /// after aggregating them.
     pub(crate) async fn read_other_side(
         &self,
         raw: ReadRaw,
@@ -456,9 +464,10 @@ impl Reader {
         Ok(self.port.peers().map(of_core).map(|one| one.expect("each core responds")).collect())
     }
 
-    /// Compares journals with each `second` replica, to learn whether it has samples that this node
-    /// lacks. Returns the deletions of the replicas that have none, and the ids of the replicas
-    /// whose samples must be merged. The change counters of the first group are added to `changes`.
+    /// Compares this node's list of recent writes (its journal) with that of each replica in
+    /// `second`, to learn whether the replica has samples that this node lacks. For the replicas
+    /// that have none, it returns their deletions, and adds their counters for the result cache to
+    /// `changes`. It also returns the ids of the other replicas, whose samples must be merged.
     async fn read_digests<R: Sharded>(
         &self,
         (cluster, layout): (&Cluster, &Layout),
@@ -494,7 +503,8 @@ impl Reader {
     }
 
     /// Reads the raw samples of the replicas `to_merge`, and returns them together with `series`.
-    /// Their change counters are added to `changes`.
+    /// The replicas' counters of changes to old samples, which the result cache needs, are added to
+    /// `changes`.
     async fn read_second(
         &self,
         to_merge: BTreeSet<Arc<str>>,
@@ -513,9 +523,9 @@ impl Reader {
         Ok(SecondReplica::new(series, self.shared.storage.shards))
     }
 
-    /// Classifies an error of the second replica `node`. If the replica is at its memory limit, it
-    /// rejects every read: it counts as failed, and the read is retried without it. Any other error
-    /// fails the read itself.
+    /// Classifies an error of `node`, a replica whose samples were to be merged for the quorum. If
+    /// it is at its memory limit, it rejects every read: it counts as failed, and the read is
+    /// retried without it. Any other error fails the read itself.
     fn of_second(&self, node: Option<&Arc<str>>, error: FetchError) -> ReadError {
         match (node, error) {
             (Some(node), FetchError::Memory(why))
@@ -527,8 +537,8 @@ impl Reader {
         }
     }
 
-    /// Runs a read of this node's samples. It fails if it needs a corrupt file that a replica can
-    /// replace, or if the node may lack shards that the plan gave it.
+    /// Runs a read of this node's samples. The read fails if it needs a corrupt file that another
+    /// replica can replace, or if this node may lack shards that the read's plan gave it.
     async fn if_intact<T>(
         &self,
         periods: impl FnOnce() -> Vec<Period>,
@@ -548,7 +558,8 @@ impl Reader {
         Ok(result)
     }
 
-    /// The change counters of `node`, by which the result cache validates its entries.
+    /// Asks `node` for its counters of writes and deletions of old samples, by which the result
+    /// cache validates its entries.
     async fn changes_of(
         &self,
         node: &Arc<str>,
@@ -571,15 +582,15 @@ impl Reader {
         Ok(Change::of_cores(self.incarnation(), self.port.call_all(Message::LastChange).await?))
     }
 
-    /// This node's change counters for the result cache, restricted to `tenant` and `metrics` if
-    /// those are given.
+    /// This node's counters of writes and deletions of old samples, by which the result cache
+    /// validates its entries. They cover only `tenant` and `metrics` if those are given.
     pub(crate) fn own_changes(&self, tenant: Option<&str>, metrics: &[String]) -> Vec<Change> {
         if tenant.is_none() && metrics.is_empty() {
             return Change::of_cores(self.incarnation(), self.node.last_changes());
         }
-        // Counters for a tenant and counters for metrics get different owner ids, so that they are
-        // never compared with each other. Both kinds can meet in one read: a primary of release
-        // 4205cfd does not pass the metrics on to a second replica.
+        // Counters for a tenant and counters for metrics get different ids (`owner`), so that they
+        // are never compared with each other. Both kinds can meet in one read: a node of release
+        // 4205cfd does not pass the metrics on to the other replicas that it consults.
         let owner = self.incarnation().wrapping_sub(1 + u64::from(!metrics.is_empty()));
         Change::by_age(owner, self.node.last_changes_of(tenant, metrics))
     }

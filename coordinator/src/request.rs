@@ -149,11 +149,12 @@ pub struct Notes {
 }
 
 impl Notes {
-    /// Why the result of a rule's query may lack data. Every warning of a replica or another site
-    /// counts unless it is known to be harmless, because they may run other releases.
+    /// The warnings that say why the result of a rule's query may lack data. Every warning of a
+    /// replica or a remote cluster counts unless it is known to be harmless, because those may run
+    /// other releases.
     #[must_use]
     pub fn missing(&self) -> Vec<String> {
-        // Other sites, M3 among them, pass this warning on as a text only.
+        // Remote clusters, M3 among them, pass this warning on only as text, so match its text.
         let is_harmless = |text: &String| text.contains(RESOLUTION_WARNING);
         self.warnings.iter().filter(|text| !is_harmless(text)).cloned().collect()
     }

@@ -107,8 +107,9 @@ impl Origin {
             && pairs.all(|(own, other)| own.iter().map(role).eq(other.iter().map(role)))
     }
 
-    /// Merges in the origin of a result's earlier steps. The fractions of the limit are added,
-    /// since in the worst case the two parts have no series in common.
+    /// Adds what the `earlier` steps of the same result were read from. Each `limit_share` is the
+    /// number of series as a fraction of the fetch limit. They are added, since in the worst case
+    /// the earlier and later steps have no series in common.
     pub fn include(&mut self, earlier: &Self) {
         self.reads_all_raw |= earlier.reads_all_raw;
         self.limit_share += earlier.limit_share;
@@ -140,15 +141,18 @@ pub struct Change {
 }
 
 impl Change {
-    /// The counters of one `owner`: that of all changes, followed by those of the changes older
-    /// than each of [`AGES`].
+    /// Builds counters of writes and deletions of old samples from `numbers`: first the counter of
+    /// all such changes, then one for the samples older than each of [`AGES`]. Each counter gets
+    /// its own id, derived from `owner`.
     #[must_use]
     pub fn by_age(owner: u64, numbers: [u64; AGES.len() + 1]) -> Vec<Self> {
         let owners = (0..).map(|age| owner.wrapping_add(OLDER.wrapping_mul(age)));
         owners.zip(numbers).map(|(owner, number)| Self { owner, number }).collect()
     }
 
-    /// The changes of a node's cores, from their numbers in the order of the cores.
+    /// Builds one counter of changes to old samples for each core of a node, from `numbers` in the
+    /// order of the cores. Their ids are derived from `incarnation`, which identifies one run of
+    /// the node.
     #[must_use]
     pub fn of_cores(incarnation: u64, numbers: impl IntoIterator<Item = u64>) -> Vec<Self> {
         let owners = (0..).map(|core| incarnation.wrapping_add(core));
@@ -162,8 +166,9 @@ impl Change {
 pub struct Changes(Vec<Change>);
 
 impl Changes {
-    /// Adds the counters from responses. If one owner has responded several times, its lowest
-    /// number is kept, since part of the result is that old.
+    /// Adds the counters of changes to old samples that responses have reported. If a counter
+    /// (identified by `owner`) is reported several times, its lowest value is kept, since part of
+    /// the result is that old.
     pub fn note(&mut self, of_owners: impl IntoIterator<Item = Change>) {
         for change in of_owners {
             match self.0.binary_search_by_key(&change.owner, |known| known.owner) {
@@ -173,7 +178,7 @@ impl Changes {
         }
     }
 
-    /// Whether the result depends on no owner, so that it cannot change.
+    /// Whether there are no counters: the result was read from no storage, so it cannot change.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -184,7 +189,8 @@ impl Changes {
         Some(self.0[at].number)
     }
 
-    /// Whether an owner has had a change since `other`.
+    /// Whether some counter is higher than in `other`, which means that old samples were written or
+    /// deleted in between.
     fn is_after(&self, other: &Self) -> bool {
         self.0.iter().any(|one| other.number(one.owner).is_some_and(|before| one.number > before))
     }
@@ -225,9 +231,10 @@ struct Entries {
 }
 
 impl Entries {
-    /// Chooses entries to evict, and returns their ticks in ascending order. They are the least
-    /// recently used entries of the tenants that use at least the average. Use is measured in bytes
-    /// if the cache exceeds `bytes_max`, and otherwise in entries.
+    /// Chooses entries to evict, and returns their `tick`s (when each was last used) in ascending
+    /// order. They are the least recently used entries of the tenants that occupy at least the
+    /// average. That is measured in bytes if the cache exceeds `bytes_max`, and otherwise in
+    /// entries.
     fn ticks_to_evict(&self, bytes_max: u64) -> Vec<u64> {
         let mut by_tenant = hashbrown::HashMap::<_, (u64, Vec<u64>)>::new();
         for (key, entry) in &self.by_key {
@@ -335,7 +342,7 @@ impl ResultCache {
     }
 
     /// Removes the result for `key` and returns it, so that the caller can extend it. `None` unless
-    /// it was read at exactly these `changes`.
+    /// the storage's counters of changes to old samples were exactly `changes` when it was read.
     #[must_use]
     pub fn take(&self, key: &Key, changes: &Changes) -> Option<CachedResult> {
         let mut entries = self.lock();
@@ -389,7 +396,7 @@ impl ResultCache {
         drop(entries);
     }
 
-    /// Drops all results, and frees their memory in slices.
+    /// Drops all results, and yields regularly while freeing their memory.
     pub async fn clear(&self) {
         let gone = {
             let mut entries = self.lock();
@@ -459,10 +466,10 @@ fn within<T>(samples: &[(i64, T)], start_ms: i64, end_ms: i64) -> &[(i64, T)] {
 }
 
 impl CachedResult {
-    /// The time up to which this result is still valid, given the storage's current `changes`. For
-    /// example, if only samples less than 20 minutes old have changed, it is valid until 20 minutes
-    /// before the latest time that was cacheable when it was read. `None` if no part is known to be
-    /// valid.
+    /// The time up to which this result is still valid, given the storage's current counters of
+    /// writes and deletions of old samples (`changes`). For example, if only samples less than 20
+    /// minutes old have changed, it is valid until 20 minutes before the latest time that was
+    /// cacheable when it was read. `None` if no part is known to be valid.
     #[must_use]
     pub fn valid_until(&self, changes: &Changes) -> Option<i64> {
         if *changes == self.changes {

@@ -78,16 +78,17 @@ impl Routes {
         }
     }
 
-    /// Makes these routes respect the `memory` limit: a large table is cleared instead of growing
-    /// if there is no room for its copy. After a burst, most of its series have ended anyway, and
-    /// on a node that stores no series nothing else would free them.
+    /// Makes the route tables, which cache where each series is stored, respect the `memory` limit:
+    /// a large table is cleared instead of growing if there is no room for its copy. After a burst,
+    /// most of its series have ended anyway, and on a node that stores no series nothing else would
+    /// free them.
     #[must_use]
     pub fn within(self, memory: Arc<Memory>) -> Self {
         Self { memory: Some(memory), ..self }
     }
 
-    /// The current table, for a layout with `width` replicas of each series. A large table may have
-    /// room for fewer replicas until its wider copy is finished.
+    /// The current route table for `id`, with room for `width` replicas of each series. A large
+    /// table may have room for fewer replicas until its wider copy is finished.
     pub(crate) fn table(self: &Arc<Self>, id: TableId, width: usize) -> Arc<RouteTable> {
         let current = self.tables.load().get(&id).cloned();
         match current {
@@ -157,13 +158,15 @@ impl Routes {
         self.tables.load().values().map(|table| table.beyond_limits() * REJECTED_BYTES).sum()
     }
 
-    /// The current round of a local `core`: how often it has evicted series of `namespace`.
+    /// How often a local `core` has evicted series of `namespace` from memory. This count is called
+    /// the core's round.
     pub(crate) fn round(&self, namespace: NamespaceId, core: CoreId) -> u64 {
         self.rounds.load().get(&(namespace, core)).copied().unwrap_or(0)
     }
 
-    /// Starts the next round of a local `core`, which has evicted the fraction `part` of its
-    /// series. Routers keep using the ordinals of the old round until they are told to forget them.
+    /// Counts that a local `core` has evicted the fraction `part` of its series from memory, which
+    /// invalidates its ordinals (its own numbers for its series). Routers keep using the old
+    /// ordinals until they are told to forget them.
     pub(crate) fn note_eviction(&self, namespace: NamespaceId, core: CoreId, part: f64) {
         self.rounds.rcu(|rounds| {
             let mut rounds = BTreeMap::clone(rounds);
@@ -196,8 +199,9 @@ impl Routes {
         });
     }
 
-    /// Frees the tables for which `is_cleared` returns true. The next table has a new generation,
-    /// so the ordinals that writes in progress report are ignored.
+    /// Frees the route tables for which `is_cleared` returns true. Their successors get a new
+    /// generation number, so the ordinals (a core's numbers for its series) that writes in progress
+    /// still report are ignored.
     pub(crate) fn clear(&self, is_cleared: impl Fn(TableId) -> bool) {
         self.tables.rcu(|tables| {
             let mut tables = BTreeMap::clone(tables);

@@ -133,7 +133,8 @@ impl Writer {
     /// Applies these relabeling rules to the writes of clients from now on.
     pub fn set_relabeling(&self, rules: Rules) {
         self.rewriter.start_over(Some(rules));
-        // Fingerprints depend on the rules, so the existing routes would never be found again.
+        // Routes are cached by a hash of a series' labels that depends on the rules, so the cached
+        // routes would never be found again.
         self.clear_routes();
     }
 
@@ -158,7 +159,8 @@ impl Writer {
             return self.write_and_learn(to, batch, recycle).await;
         }
 
-        // There is nothing to split, and nobody will look these series up by fingerprint.
+        // One core stores all series, so the batch need not be split. And its decoder supplies no
+        // label hashes, so nothing would look these series up in the routing cache.
         let rejected = self.validate(to, &mut batch, self.node.now_ns());
         let mut response = self.node.write(to, &batch.samples, &batch.buffer).await;
         recycle(batch);
@@ -167,7 +169,8 @@ impl Writer {
         response
     }
 
-    /// As [`Self::write`], and the router learns the series for [`Self::route_known`].
+    /// As [`Self::write`], and also caches where the series are stored, so that
+    /// [`Self::route_known`] can route them without their labels next time.
     async fn write_and_learn(
         self: &Rc<Self>,
         to: Destination,
@@ -208,7 +211,7 @@ impl Writer {
         response
     }
 
-    /// Routes a batch and sends its shares to the cores, without retries. `recycle` gets the batch
+    /// Routes a batch and sends each core its samples, without retries. `recycle` gets the batch
     /// back as soon as it is no longer needed. If the batch may have to be sent again, it still has
     /// its buffer then.
     async fn write_once(
@@ -221,7 +224,7 @@ impl Writer {
             if self.cluster.get().and_then(|of| of.layout_of(Side::Storage)).is_none() {
                 return unavailable(batch, recycle, NO_PLACEMENT);
             }
-            // A core learns of a new tier a moment before it gets the placement.
+            // A core learns of a new aggregator tier a moment before it gets the tier's placement.
             let mut response = WriteResponse::default();
             response.counts.retryable.add(batch.samples.len() as u64, NO_TIER);
             recycle(batch);
@@ -249,8 +252,9 @@ impl Writer {
         self.validator(to, now_ns).is_none_or(|validator| validator.takes_all(&batch.samples))
     }
 
-    /// Stamps and routes a batch that has only fingerprints. `None` if the batch has to be decoded
-    /// again with its labels, for example because a series is unknown.
+    /// Routes a batch that has only hashes of its series' labels (fingerprints), and gives late
+    /// samples their write time. `None` if the batch has to be decoded again with its labels, for
+    /// example because a series is unknown.
     fn route_known(&self, to: Destination, batch: &mut WriteBatch) -> Option<Routed> {
         self.stamp(to, batch, self.time_of(to, batch)?);
         let mut routed = self.route(to, batch, Naming::Known)?;
@@ -269,8 +273,9 @@ impl Writer {
         Some(Routed { split, tier: None, buffer: Arc::default() })
     }
 
-    /// Splits a batch for one side. `None` while that has no placement, or if the batch has no
-    /// labels and a replica needs them.
+    /// Splits a batch among the cores of the storage nodes or of the aggregator tier, as `side`
+    /// says. `None` while those nodes have no placement, or if the batch has no labels and a
+    /// replica needs them.
     fn split(
         &self,
         (namespace, side): (NamespaceId, Side),
@@ -286,7 +291,8 @@ impl Writer {
         }
     }
 
-    /// The router of a side, with its present layout; `None` while that has no placement.
+    /// The router for the storage nodes or the aggregator tier, as `side` says, updated to their
+    /// current placement. `None` while they have no placement.
     fn router(&self, namespace: NamespaceId, side: Side) -> Option<RefMut<'_, Router>> {
         let layout = match self.cluster.get() {
             Some(cluster) => cluster.layout_of(side)?,
@@ -306,9 +312,9 @@ impl Writer {
         Some(router)
     }
 
-    /// The current time for validating and stamping a batch. If the cluster's clocks form two equal
-    /// groups that disagree, it is the time of the group by which all samples are within
-    /// [`PUNCTUAL`]. `None` if neither group fits.
+    /// The current time, for validating a batch and as its write time. If the nodes' clocks form
+    /// two equally large groups that disagree, it is the time of the group from which all samples
+    /// are less than [`PUNCTUAL`] away. `None` if neither group fits.
     fn time_of(&self, to: Destination, batch: &WriteBatch) -> Option<i64> {
         let time = self.node.cluster_time();
         let Some(tie_ns) = time.tie_ns().filter(|_| to.origin != Origin::Windows) else {
@@ -321,15 +327,15 @@ impl Writer {
         tie_ns.into_iter().find(|now_ns| samples.iter().all(|sample| is_near(sample, *now_ns)))
     }
 
-    /// Gives late samples the current time as their stamp, so that on every replica they replace
-    /// earlier writes with the same timestamp (decision 0031). Downsampled values are always
-    /// stamped, since they may be recomputed. A standalone node needs no stamps: there the last
-    /// write to arrive wins.
+    /// Gives late samples the current time as their write time (stamp), so that on every replica
+    /// they replace earlier writes with the same timestamp (decision 0031). Downsampled values are
+    /// always stamped, since they may be recomputed. A standalone node needs no stamps: there the
+    /// last write to arrive wins.
     fn stamp(&self, to: Destination, batch: &mut WriteBatch, now_ns: i64) {
         let Some(cluster) = self.cluster.get() else { return };
 
-        // Also stamp samples from before the latest start of any node. Without a stamp, that
-        // replica would ask for them to be sent again.
+        // Also give a write time to samples from before the latest start of any node. Without one,
+        // the node that has restarted would ask for them to be sent again.
         let since_start = time::now().since(cluster.last_start.get());
         let age_ns = PUNCTUAL.0.min(since_start.as_nanos() as i64);
         let last_ns = if to.origin == Origin::Windows { i64::MAX } else { now_ns - age_ns };
@@ -372,7 +378,7 @@ impl Writer {
         }
         if !before.tenants.iter().map(|of| &of.label).eq(catalog.tenants.iter().map(|of| &of.label))
         {
-            // The routes name the tenant of each series.
+            // The routing cache records each series' tenant, which depends on the tenant label.
             self.clear_routes();
         }
 
@@ -382,14 +388,16 @@ impl Writer {
             .routes
             .clear(|of| !exists(&of.namespace) || of.is_tier && catalog.tier.is_none());
 
-        // Writes to a deleted tier may still hold ordinals, so its router stays.
+        // Keep the router of a deleted aggregator tier: writes in progress may still use the series
+        // numbers (ordinals) that it tracks.
         self.routers.borrow_mut().retain(|(id, _), _| exists(id));
         if catalog.tier.is_none() {
             self.rules.borrow_mut().clear();
         }
     }
 
-    /// Forgets all routes, because routing a request panicked and may have left them inconsistent.
+    /// Clears the cache of where each series is stored, because routing a request panicked and may
+    /// have left it inconsistent.
     pub fn forget_routes(&self) {
         self.rewriter.start_over(None);
         self.clear_routes();
@@ -400,8 +408,9 @@ impl Writer {
         self.rules.borrow_mut().clear();
     }
 
-    /// Forgets the ordinals of one core's series. Once all returned futures have resolved, no write
-    /// from this core uses the old ordinals any more.
+    /// Forgets the ordinals of the core that `request` names: its own numbers for its series, which
+    /// writes send in place of labels. Once all returned futures have resolved, no write that this
+    /// coordinator has routed uses the old ordinals any more.
     pub(crate) fn forget_ordinals(&self, request: &StaleOrdinals) -> Vec<Drained> {
         let StaleOrdinals { peer, core, namespace } = request;
         let mut routers = self.routers.borrow_mut();
@@ -417,7 +426,8 @@ impl Writer {
         routers.range_mut(sides).flat_map(forget).collect()
     }
 
-    /// Has all cores of all nodes forget the ordinals of this core's series in a namespace.
+    /// Has all cores of all nodes forget this core's ordinals in a namespace: its own numbers for
+    /// its series, which writes send in place of labels, and which an eviction invalidates.
     #[boxed]
     pub async fn invalidate_ordinals(
         &self,

@@ -153,7 +153,8 @@ impl ReplyFormat {
         })
     }
 
-    /// As [`Self::render`], in [`slices`]: for the reply to a read, which may be large.
+    /// As [`Self::render`], but pauses regularly (see [`slices`]): for the reply to a read, which
+    /// may be large.
     pub async fn render_in_slices(&self, reply: Reply, writers: Option<Writers<'_>>) -> Response {
         self.complete(self.reply(reply, writers).await)
     }
@@ -233,8 +234,8 @@ impl ReplyFormat {
             Reply::RemoteRead { results, notes } => {
                 let mut response = self.remote_read(results, &notes).await;
                 if self.is_local {
-                    // The request may come from another site, which passes the warnings on to its
-                    // client.
+                    // The request may come from another m3ring cluster, which passes the warnings
+                    // on to its client.
                     push_warnings(&mut response, &notes);
                 }
                 response

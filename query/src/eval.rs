@@ -93,8 +93,8 @@ pub struct QueryOutput {
 }
 
 impl Evaluation {
-    /// An evaluation of `plan`. `partials` holds for each fragment the results of all cores, in
-    /// order of the cores.
+    /// An evaluation of `plan`. For each of the plan's selectors (fragments), `partials` holds the
+    /// results of all cores, in order of the cores.
     #[must_use]
     pub fn new(plan: Plan, partials: Vec<Vec<Partial>>) -> Self {
         Self::with_pool(plan, partials, Rc::new(Pool::in_order()), false)
@@ -207,7 +207,7 @@ impl Evaluator {
         Ok(self.output(value))
     }
 
-    /// Evaluates a node whose inputs are evaluated.
+    /// Evaluates one operation of the plan, whose inputs are already evaluated.
     async fn evaluate(&mut self, at: usize) -> Result<Operand, QueryError> {
         let data = match self.plan.nodes[at].op {
             Op::Leaf { fragment, repeats, renamed } => {
@@ -279,7 +279,7 @@ impl Evaluator {
         slices::pause().await;
     }
 
-    /// Takes the result of an input; every node has one consumer.
+    /// Takes the result of an input operation. Each result is used only once, so it is moved out.
     fn take(&mut self, node: usize) -> Operand {
         let (data, samples) = self.slots[node].take().expect("inputs come before their consumer");
         self.live.update(|live| live.saturating_sub(samples));

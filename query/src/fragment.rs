@@ -168,8 +168,8 @@ impl Fragment {
             if lookup.count == 1 && lookup.start_ms >= self.selection.end_ms)
     }
 
-    /// Where the fragment's windows begin and end, if its function can use
-    /// [`crate::Samples::summaries`] in place of samples.
+    /// Where the windows of the range function begin and end, if the function can use precomputed
+    /// aggregates of samples ([`crate::Samples::summaries`]) in place of the samples.
     #[must_use]
     pub fn window_edges(&self) -> Option<WindowEdges> {
         match &self.work.series {

@@ -127,8 +127,8 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// The fragments that the cores must evaluate, in the order in which their results must be
-    /// returned.
+    /// The parts of the query that the cores evaluate on their own series, one for each selector.
+    /// Their results must be returned in this order.
     #[must_use]
     pub fn fragments(&self) -> &[Fragment] {
         &self.fragments
@@ -152,7 +152,7 @@ impl Plan {
         self.fragments.iter().any(|fragment| fragment.work.aggregation.is_some())
     }
 
-    /// Adds `matchers` to every fragment and removes the labels `strip` from all series.
+    /// Adds `matchers` to every selector and removes the labels `strip` from all series.
     pub fn restrict(&mut self, matchers: &[Matcher], strip: &[String]) {
         for Fragment { selection, work, .. } in &mut self.fragments {
             selection.matchers.extend_from_slice(matchers);
@@ -164,7 +164,7 @@ impl Plan {
         }
     }
 
-    /// The first and last time (milliseconds, inclusive) that any fragment needs.
+    /// The first and last time (milliseconds, inclusive) that any selector reads.
     #[must_use]
     pub fn fetch_range_ms(&self) -> Option<(i64, i64)> {
         let start = self.fragments.iter().map(|f| f.selection.start_ms).min()?;
@@ -172,7 +172,7 @@ impl Plan {
         Some((start, end))
     }
 
-    /// Restricts each fragment to the last `most_ms` milliseconds of its range.
+    /// Restricts each selector to the last `most_ms` milliseconds of the time that it reads.
     pub fn cut_range(&mut self, most_ms: i64) {
         for Fragment { selection, .. } in &mut self.fragments {
             selection.start_ms = selection.start_ms.max(selection.end_ms.saturating_sub(most_ms));

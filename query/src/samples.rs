@@ -33,7 +33,8 @@ impl<'a> Samples<'a> {
         Self { times_ms, values, ..Self::default() }
     }
 
-    /// The number of floats, with those of the summaries.
+    /// The number of float samples, including those that precomputed aggregates (`summaries`)
+    /// replace.
     #[inline]
     #[must_use]
     pub fn float_count(&self) -> u64 {

@@ -46,7 +46,8 @@ numbers!(GroupOp { Sum = 0, Average = 1, Min = 2, Max = 3, Count = 4 });
 pub struct StepRow(Row);
 
 impl StepQuery {
-    /// A plan with one fragment, whose results may have `samples_max` samples.
+    /// A plan that evaluates this one selector, with its aggregation if any. Its results may have
+    /// up to `samples_max` samples.
     #[must_use]
     pub fn plan(&self, samples_max: u64) -> Plan {
         let Self { start_ms, step_ms, count, .. } = *self;

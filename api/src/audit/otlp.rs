@@ -57,7 +57,8 @@ pub(super) struct Watch {
 }
 
 impl Audit {
-    /// Reports deltas that are lost, or that some queries cannot add up.
+    /// Reports a problem in the status if OTLP points of delta temporality were rejected, or were
+    /// stored in a form from which some queries compute wrong rates.
     pub(crate) fn note_deltas(&self, notes: DeltaNotes) {
         if notes.are_rejected {
             let text = "OTLP points of delta temporality are rejected, and their senders may not \
@@ -90,7 +91,7 @@ impl Audit {
         points: &[CounterPoint],
         labels: &Labels,
     ) {
-        // If another core has the lock, skip this export. A later export will show the same
+        // If another core has the lock, skip this OTLP request. A later one will show the same
         // problem.
         let Ok(mut writers) = writers.try_lock() else { return };
         let labels = murmur3_32(0, labels.as_bytes());
@@ -230,8 +231,8 @@ impl Audit {
     }
 }
 
-/// The labels that a `target_info` has in common with another series; `None` if that is of another
-/// resource.
+/// The labels that a `target_info` series has in common with another series; `None` if the other
+/// series belongs to a different OTLP resource.
 fn shared_labels(info: &[u8], other: &[u8]) -> Option<Labels> {
     let info = Labels::from_canonical(info);
     let other = Labels::from_canonical(other);

@@ -126,7 +126,8 @@ impl HttpHandler {
         response
     }
 
-    /// Stores the body's samples, until its end or a failure that the next piece would have too.
+    /// Decodes an import's body as it arrives, and stores its samples in several writes. Stops at
+    /// the end of the body, or at a failure that the next write would have too.
     async fn read_and_store(
         &self,
         mut call: WriteCall,

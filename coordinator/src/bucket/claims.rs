@@ -52,21 +52,24 @@ pub(super) struct ClaimsState {
 }
 
 impl ClaimsState {
-    /// Whether the disk had no stub when the last claim was written.
+    /// Whether the node had no objects in the bucket when it last wrote the list of those it needs
+    /// (its claim).
     pub(super) fn has_no_stubs(&self) -> bool {
         self.objects.is_empty()
     }
 }
 
 impl BucketManager {
-    /// Writes a new claim for the objects of the node's stubs. If the file of a served stub has
-    /// disappeared, the cores are told to quarantine that stub.
+    /// Writes a new claim: the list of objects in the bucket that garbage collection must keep for
+    /// this node. Those are the objects for which it has a stub, a local file with the labels and
+    /// index. If a stub that is in use has disappeared from the disk, the cores are told to
+    /// quarantine it.
     pub(super) async fn renew(&self) -> Result<(), BucketError> {
         let mut objects = BTreeSet::new();
         let mut missing = Vec::new();
         let scan = async || {
-            // Block the removal of files. Otherwise the scan could miss both a stub that is being
-            // replaced and its replacement.
+            // Block the removal of files. Otherwise the scan could miss both a stub file that is
+            // being replaced and its replacement.
             let _no_removal = self.node.files.hold_snapshots().await;
             let contents = self
                 .stubs
@@ -87,7 +90,8 @@ impl BucketManager {
         Ok(())
     }
 
-    /// The block files that the cores serve and the quarantined stubs, filtered by `is_wanted`.
+    /// The block files that the cores serve, and the quarantined stubs (local index files of
+    /// objects in the bucket), filtered by `is_wanted`.
     async fn listed_files(
         &self,
         is_wanted: fn(&BlockName) -> bool,
@@ -105,8 +109,8 @@ impl BucketManager {
         Ok(listed)
     }
 
-    /// A hash of what the claim should record about a namespace. When it changes, the claim must be
-    /// renewed.
+    /// A hash of what the node's claim, its list of objects to keep in the bucket, should record
+    /// about a namespace. When the hash changes, the claim must be written again.
     pub(super) fn claim_fingerprint(&self, inventory: &Inventory) -> u64 {
         let for_attach = (!inventory.stubs.is_empty())
             .then(|| (self.node.catalog().namespaces_digest, self.members()));
@@ -130,8 +134,8 @@ impl BucketManager {
         }
     }
 
-    /// Renews the claim, checks the objects and collects garbage whenever each is due. Never
-    /// returns.
+    /// Does three things in the bucket whenever each is due: renews the claim (the list of objects
+    /// that this node needs), checks that those objects exist, and collects garbage. Never returns.
     pub(super) async fn keep_claim(self: Rc<Self>) {
         loop {
             let failure =
@@ -183,8 +187,10 @@ impl BucketManager {
         Ok(())
     }
 
-    /// Whether all namespaces are listed and no stub is in quarantine. The object of a quarantined
-    /// stub may be named only by a claim from before the last restart, which must then be kept.
+    /// Whether the files of all namespaces have been listed, and no stub (the local index file of
+    /// an object in the bucket) is quarantined as corrupt. Such an object may be protected from
+    /// garbage collection only by a claim, or list of needed objects, from before the last restart.
+    /// That claim must then be kept.
     fn are_stubs_intact(&self) -> bool {
         let summaries = self.summaries.borrow();
         let is_intact =
@@ -192,8 +198,9 @@ impl BucketManager {
         self.namespaces().iter().all(is_intact)
     }
 
-    /// Records the outcome of a garbage collection. A failure may persist, for example on an
-    /// unreadable claim, so it only delays the next collection and blocks no other work.
+    /// Records the outcome of a garbage collection in the bucket. A failure may persist, for
+    /// example if a node's list of needed objects is unreadable. So it only delays the next
+    /// collection, and blocks no other work.
     fn note_collection(&self, failure: Option<String>) {
         let mut claims = self.claims.borrow_mut();
         if let Some(error) = &failure {
@@ -218,8 +225,8 @@ impl BucketManager {
         self.misplacement().map_or(Ok(()), |why| Err(BucketError::Blocked(why)))
     }
 
-    /// Lists the bucket to find out which objects of the last claim are marked for deletion or
-    /// lost.
+    /// Lists the bucket to find out which of the objects that this node needs are missing, or are
+    /// marked for deletion by garbage collection.
     async fn check_objects(&self) -> Result<BTreeMap<RandomId, Survey>, BucketError> {
         let objects = self.claims.borrow().objects.clone();
         let mut surveys = BTreeMap::new();
@@ -278,8 +285,9 @@ impl BucketManager {
             all.append(&mut claims);
         }
 
-        // The former stores have no claim of this node. Collecting there is safe only after
-        // `review` has found this node's claim in another store, which proves that listing claims
+        // Garbage collection keeps the objects that some node's claim lists. Under the key prefixes
+        // that this node no longer uses, it has no claim. So collecting there is safe only after
+        // `review` has found its claim under another prefix, which proves that listing claims
         // works.
         if !surveys.is_empty() && !self.is_downloading() && self.misplacement().is_none() {
             all.append(&mut self.collect_former_stores(surveys).await?);
@@ -294,8 +302,8 @@ impl BucketManager {
 
         let status_of = |one: &StoredClaim| {
             let status = ClaimStatus::of(one, client.bucket().now_ns());
-            // After a downtime, this node's own claim from before the restart is old. The node
-            // deletes that claim itself, so it is not reported as stale.
+            // After a downtime, the claim (list of needed objects) that this node wrote before the
+            // restart is old. The node deletes that claim itself, so it is not reported as stale.
             ClaimStatus { stale: status.stale && !self.claimant.has_recorded(&one.key), ..status }
         };
         let mut claims = self.claims.borrow_mut();
@@ -306,7 +314,8 @@ impl BucketManager {
     }
 
     /// Collects garbage in the stores (key prefixes in the bucket) where this node once had
-    /// objects, but has none now. Returns the claims found there.
+    /// objects, but has none now. Returns the claims found there, each of which lists the objects
+    /// that one node needs.
     async fn collect_former_stores(
         &self,
         current: &BTreeMap<RandomId, Survey>,
@@ -338,9 +347,10 @@ impl BucketManager {
         Ok(())
     }
 
-    /// Returns a problem to report if an old claim under this node's name lists objects that the
-    /// node no longer has, as after the loss of its disk. A node without stubs also searches the
-    /// other stores of the bucket for such claims, and adds them to `known`.
+    /// Returns a problem to report if the bucket has an old claim (a list of needed objects) under
+    /// this node's name, with objects that the node no longer knows, as after the loss of its disk.
+    /// A node without any objects also searches the bucket's other key prefixes for such claims,
+    /// and adds them to `known`.
     async fn find_history(&self, known: &mut Vec<StoredClaim>) -> Option<String> {
         let holder = &self.claimant.holder;
         if self.is_downloading() {
@@ -353,7 +363,8 @@ impl BucketManager {
                 && !self.claimant.record().attached.contains(one.holder())
         };
 
-        // A replica ignores old claims in its cluster's stores: its peers give it those objects.
+        // A cluster node ignores its old claims (lists of needed objects) under the cluster's own
+        // key prefixes: it learns of those objects from its peers.
         let skipped = if holder.cluster.is_some() { known.len() } else { 0 };
         if self.claims.borrow().has_no_stubs() || self.claimant.record().lacks_history {
             known.extend(self.abandoned_claims().await.into_iter().filter(is_former));
@@ -385,9 +396,9 @@ impl BucketManager {
         })
     }
 
-    /// The claims in stores that neither this node nor its cluster uses. Claims written after this
-    /// process first searched are left out: they belong to running nodes, which may just have the
-    /// same name as this node.
+    /// The claims (lists of objects that a node needs) under the bucket's key prefixes that neither
+    /// this node nor its cluster uses. Claims written after this process first searched are left
+    /// out: they belong to running nodes, which may just have the same name as this node.
     async fn abandoned_claims(&self) -> Vec<StoredClaim> {
         let client = self.store.client();
         let cluster = self.claimant.holder.cluster;
@@ -396,8 +407,8 @@ impl BucketManager {
             one.claim.lineage.as_ref().is_some_and(|of| Some(of.store.0) == cluster)
         };
 
-        // Errors are ignored: the stores of other nodes may be unreadable, and must not block this
-        // one.
+        // Errors are ignored: the key prefixes of other nodes may be unreadable, and that must not
+        // block this node.
         let mut stores = claim::list_stores(client).await.unwrap_or_default();
         stores.retain(|store| !own.contains(&Text(*store)) && Some(*store) != cluster);
         let mut all = Vec::new();

@@ -44,8 +44,8 @@ impl Peers {
     }
 }
 
-/// A digest of the whole list, including its flags. The offers enter through `list.digest`, since a
-/// response may omit them.
+/// A hash of a node's list of its objects in the bucket, including the list's flags. The entries
+/// (`offers`) enter only through `list.digest`, since a response may omit them.
 fn digest_of(list: &ObjectList) -> u64 {
     let mut bytes = Vec::new();
     ObjectList { offers: Vec::new(), url: list.url.clone(), ..*list }.write(&mut bytes);
@@ -92,8 +92,8 @@ impl BucketManager {
         self.peers.borrow_mut().lists.retain(|id, _| layout.topology.storing().any(|of| of == id));
     }
 
-    /// This node's objects, for a peer. The offers are omitted if their digest is `known`, which
-    /// means that the peer has them already.
+    /// Lists this node's objects in the bucket, for a peer. The entries (`offers`) are omitted if
+    /// their digest equals `known`, which means that the peer has them already.
     pub(super) fn object_list(&self, known: u64) -> Result<ObjectList, BucketError> {
         let summaries = self.summaries.borrow();
         let mut offers = Vec::new();
@@ -116,7 +116,7 @@ impl BucketManager {
         })
     }
 
-    /// The objects that the node of `peer` has now; `None` if it has no bucket.
+    /// Asks the node of `peer` which objects it has in the bucket now; `None` if it has no bucket.
     async fn fetch_list(
         &self,
         cluster: &Cluster,
@@ -188,7 +188,7 @@ impl BucketManager {
         Some(cluster.layout()?.topology.held_by(&cluster.me.id))
     }
 
-    /// What keeps this node from uploading, if anything.
+    /// What keeps this node from uploading block files to the bucket, if anything.
     pub(super) fn obstacle(&self) -> Option<String> {
         if self.is_downloading() {
             return Some("the node downloads its objects".to_owned());
@@ -222,8 +222,10 @@ impl BucketManager {
         })
     }
 
-    /// Jobs to adopt the offered objects that this node lacks, each for the shards paired with its
-    /// offer. With `with_hidden`, expired, lost, marked and downloaded objects are adopted too.
+    /// Jobs to adopt objects that peers have uploaded and this node lacks, that is, to start
+    /// serving them from the bucket. Each of the `offers` is a peer's object with the shards wanted
+    /// from it. With `with_hidden`, that includes objects that are expired, missing from the
+    /// bucket, marked for deletion, or already downloaded.
     fn adoptions<'a>(
         &self,
         inventory: &Inventory,
@@ -234,8 +236,8 @@ impl BucketManager {
         let record = self.claimant.record();
         let is_wanted = |offer: &Offer| {
             let is_downloaded = record.downloaded.contains(&Text(offer.object.id));
-            // A lost object must not replace a good copy here. An object that is marked for
-            // deletion will be uploaded again under a new key.
+            // An object that is missing from the bucket must not replace a good local copy. An
+            // object that is marked for deletion will be uploaded again under a new key.
             let is_usable = offer.state == ObjectState::Intact && !is_downloaded;
             offer.namespace == inventory.namespace
                 && (with_hidden || offer.range_ns.1 >= inventory.kept_from_ns && is_usable)
@@ -248,8 +250,8 @@ impl BucketManager {
                 continue;
             }
 
-            // The node may have a stub of this object for other shards. The new stub replaces that
-            // stub, so it must include those shards.
+            // The node may already serve other shards from this object. Its stub (the local file
+            // with the object's index) is replaced by a new one, which must include those shards.
             let same = inventory.stubs.iter().filter(|one| one.id() == offer.object.id);
             let shards = same.fold(lacking, |all, one| all.or(&one.shards));
             let adopted = by_object
@@ -260,7 +262,8 @@ impl BucketManager {
         by_object.into_values().map(Job::Adopt).collect()
     }
 
-    /// Jobs to adopt the objects that other replicas had in their last lists, and this node lacks.
+    /// Jobs to start serving the objects in the bucket that other replicas have last reported, and
+    /// that this node does not serve yet.
     pub(super) fn offered_adoptions(&self, inventory: &Inventory) -> Vec<Job> {
         let Some((cluster, layout)) = self.cluster.get().and_then(|of| Some((of, of.layout()?)))
         else {
@@ -280,9 +283,9 @@ impl BucketManager {
         self.adoptions(inventory, offers, false)
     }
 
-    /// Asks a peer for its current objects, and adopts those in the shards and periods that a core
-    /// is copying from the peer. Returns whether the peer has all objects of this node, and no
-    /// local copies of their samples.
+    /// Asks a peer which objects it has in the bucket. This node then also serves (adopts) those in
+    /// the shards and time ranges that one of its cores is copying from the peer. Returns whether
+    /// the peer has all objects of this node, and no local copies of their samples.
     pub(super) async fn adopt(&self, adoption: &Adoption) -> Result<bool, BucketError> {
         let cluster = self.cluster.get().ok_or(BucketError::Busy)?;
         let peer = peer_of(&adoption.source);
@@ -300,8 +303,9 @@ impl BucketManager {
             });
         }
 
-        // A shard move or a bootstrap must fail on a lost object. Otherwise this node would lack
-        // its samples, without the warning that queries get from the peer.
+        // A shard move or a bootstrap must fail if one of the peer's objects is missing from the
+        // bucket. Otherwise this node would lack its samples, without the warning that queries get
+        // from the peer.
         let node = peer.node.id.to_string();
         let is_lost = |offer: &&&Offer| {
             offer.state == ObjectState::Lost && !offer.shards.and(&peer.shards).is_empty()
@@ -327,7 +331,8 @@ impl BucketManager {
             }
         }
 
-        // If the placement has changed meanwhile, the wrong shards may have been adopted.
+        // If the placement has changed meanwhile, the peer's objects may have been added for the
+        // wrong shards.
         let are_comparable = offers.iter().all(|offer| offer.shards.of() == peer.shards.of());
         if cluster.epoch() != peer.epoch.get() || !are_comparable {
             return Err(BucketError::Busy);

@@ -35,8 +35,8 @@ pub(super) struct Listing {
 }
 
 impl BucketManager {
-    /// Lists the block files and stubs of a namespace on all cores; `None` if the namespace is
-    /// gone.
+    /// Lists a namespace's local block files and its stubs (the local index files of objects in the
+    /// bucket) on all cores; `None` if the namespace is gone.
     pub(super) async fn list_files(
         &self,
         namespace: NamespaceId,
@@ -98,9 +98,9 @@ impl BucketManager {
         })
     }
 
-    /// Lists the files of a namespace, and updates the status and the objects offered to peers.
-    /// This runs after every round, so a new object is offered before its samples are removed from
-    /// any local file.
+    /// Lists the files of a namespace, and updates the status and the list of objects that peers
+    /// are told about. This runs after every batch of jobs, so peers can learn of an uploaded
+    /// object before its samples are removed from any local file.
     pub(super) async fn refresh_listing(
         &self,
         namespace: NamespaceId,
@@ -126,8 +126,9 @@ impl BucketManager {
         Ok(Some(listing))
     }
 
-    /// Handles the `error` of a read: records a lost object, or has the cores verify the period's
-    /// files if one is corrupt or gone. Returns the error for the caller to pass on.
+    /// Handles the `error` of a read. If an object is missing from the bucket, it records that. If
+    /// a file is corrupt or gone, it has the cores verify their files in the time range `period`.
+    /// Returns the error for the caller to pass on.
     async fn inspect(&self, period: Period, error: BlockError) -> BucketError {
         if let Some(object) = error.lost_object() {
             self.note_lost(object);
@@ -169,10 +170,10 @@ impl BucketManager {
         done
     }
 
-    /// Reserves file numbers on all cores, and then lists the files. Returns the list, the first
-    /// reserved number and the current time. No deletion runs meanwhile. So every deletion is
-    /// either among the listed tombstones, or comes later and then covers the round's new stubs
-    /// too.
+    /// Prepares a batch of jobs on the bucket: reserves numbers for their new files on all cores,
+    /// and then lists the existing files. Returns the list, the first reserved number and the
+    /// current time. No series are deleted meanwhile. So every deletion is either among the listed
+    /// tombstones, or comes later and then covers the jobs' new files too.
     async fn begin_round(
         &self,
         namespace: NamespaceId,

@@ -233,7 +233,8 @@ impl Cluster {
     }
 
     /// Whether replicas that are missing now may be usable in a moment: a connection or the
-    /// placement has just changed, or a shard move has briefly frozen a shard.
+    /// placement has just changed, or a shard is frozen, which means that a move is about to end
+    /// and neither the old nor the new node serves it.
     pub(crate) fn is_settling(&self) -> bool {
         let is_recent = |at: Monotonic| time::now().since(at) < SETTLES_WITHIN;
         let has_changed = |node: &str| self.links.peer(node).is_some_and(|of| is_recent(of.since));
@@ -268,7 +269,8 @@ impl Cluster {
         let layout = self.placed_layout_of(side)?;
         let shards = ShardSet::all(layout.topology.shard_count());
         let level = match self.write_level(&layout) {
-            // Even at level `none`, a shard that a move has frozen needs one replica to send to.
+            // At the end of a move, a shard briefly lacks one replica (it is frozen). Even at level
+            // `none`, it then needs another replica to send to.
             WriteLevel::None if layout.topology.has_frozen() => WriteLevel::One,
             level => level,
         };
@@ -280,13 +282,14 @@ impl Cluster {
         }
     }
 
-    /// Fails unless enough replicas of every shard on `side` are usable for a write. Before
-    /// failing, it waits if nodes have just started or reconnected, or a move has frozen a shard.
+    /// Fails unless enough replicas of every shard are usable for a write, among the storage nodes
+    /// or the aggregator tier as `side` says. Before failing, it waits if nodes have just started
+    /// or reconnected, or if a shard briefly lacks a replica at the end of a move.
     pub(crate) async fn wait_for_write_quorum(&self, side: Side) -> Result<(), CoordinatorError> {
         let are_all_usable = !self.has_frozen()
             && self.layout_of(side).is_some_and(|all| {
-                // The nodes of a new tier enter the layout only once they serve, so check that none
-                // is missing.
+                // The nodes of a new aggregator tier appear in `members` only once they serve
+                // requests, so check that none is missing.
                 (side == Side::Storage || all.members.len() == all.topology.instances().count())
                     && all.members.iter().all(|one| self.is_usable(&one.id))
             });

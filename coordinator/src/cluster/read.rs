@@ -128,9 +128,9 @@ impl Cluster {
         Ok(NodeResults { node: Some(Arc::clone(node)), responses, changes })
     }
 
-    /// Decides which node to blame for an error that `primary` has reported. If the primary cannot
-    /// reach a replica that this node does reach, the primary is blamed, so that the retry avoids
-    /// the primary and not that replica.
+    /// Decides which node to blame for an error reported by `primary`, the replica that evaluates a
+    /// read and fetches from the other replicas. If it cannot reach a replica that this node does
+    /// reach, the primary is blamed, so that the retry avoids the primary and not that replica.
     fn attribute(&self, error: ReadError, primary: &Arc<str>) -> ReadError {
         match error {
             ReadError::Node { node, why, cause: Cause::Unreachable } if self.is_up(&node) => {

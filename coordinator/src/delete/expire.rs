@@ -57,13 +57,15 @@ impl Examined {
 }
 
 impl ExpiredBlocks {
-    /// The expired bytes that are too few for a rewrite of their blocks.
+    /// The bytes of expired series that stay on disk because freeing so few is not worth rewriting
+    /// their blocks.
     #[must_use]
     pub fn postponed_bytes(&self) -> u64 {
         self.examined.values().map(|block| block.postponed_bytes).sum()
     }
 
-    /// The bytes of expired series that are kept because their downsampled windows are missing.
+    /// The bytes of expired series that are kept because their samples have not been downsampled
+    /// yet.
     #[must_use]
     pub fn waiting_bytes(&self) -> u64 {
         self.examined.values().map(|block| block.waiting_bytes).sum()

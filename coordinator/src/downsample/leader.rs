@@ -65,8 +65,8 @@ impl Sharded for SumWindows {
 }
 
 impl WindowEvaluator {
-    /// Has the next windows of a resolution computed, if some are due and this node leads.
-    /// Returns whether it did. On core 0.
+    /// Has the next downsampling windows of a resolution computed, if some are due and this node is
+    /// the leader for downsampling. Returns whether it did. On core 0.
     #[boxed]
     pub async fn compute_windows(&self, resolution: Span) -> Result<bool, WindowsError> {
         let poll = self.schedule(resolution).poll_if_due().await?;
@@ -90,7 +90,8 @@ pub(super) struct Leader<'a> {
 }
 
 impl<'a> Leader<'a> {
-    /// Tries to take the leader's turn for `resolution`; `None` if another node leads.
+    /// Starts downsampling for `resolution` as the cluster's leader; `None` if another node is the
+    /// leader.
     pub(super) async fn claim(
         evaluator: &'a WindowEvaluator,
         resolution: Span,
@@ -103,12 +104,12 @@ impl<'a> Leader<'a> {
         }))
     }
 
-    /// Whether windows are due that were never computed.
+    /// Whether downsampling windows are due that were never computed.
     pub(super) fn is_behind(&self) -> bool {
         self.computed_ns < self.turn.poll.own().due_ns
     }
 
-    /// Computes the first windows that are due.
+    /// Computes the oldest downsampling windows that are due.
     pub(super) async fn compute_next(&mut self) -> Result<(), WindowsError> {
         if !self.is_behind() {
             return Ok(());
@@ -136,7 +137,8 @@ impl<'a> Leader<'a> {
         Ok(())
     }
 
-    /// Computes as many windows of a job as fit one pass. Returns the end of the last one.
+    /// Computes the first downsampling windows of a job, as many as are computed at once. Returns
+    /// the end time of the last one.
     pub(super) async fn compute_some(
         &mut self,
         mut window_job: WindowJob,
@@ -221,9 +223,10 @@ impl<'a> Leader<'a> {
         combined
     }
 
-    /// Has the replicas compute the windows of all shards, with the first lookback in `looks`.
-    /// Series that need older samples are computed again with the next lookback. Returns the
-    /// partial rollups, which [`Self::combine`] merges.
+    /// Has the replicas compute the downsampling windows of all shards. `looks` says how far before
+    /// the windows they read: first by its first entry, and then by the next for the series that
+    /// need older samples. Returns the replicas' partial results of rollup rules, which
+    /// [`Self::combine`] merges.
     async fn sum(
         &mut self,
         window_job: &Arc<WindowJob>,
@@ -242,8 +245,8 @@ impl<'a> Leader<'a> {
             let request =
                 SumWindows { window_job: Arc::clone(window_job), look, read, rules, stamp_ms };
 
-            // Collect the series that need a longer lookback, and only the shards that reported
-            // some. Primaries that have made both passes themselves must not be asked again.
+            // Collect the series that need older samples, and only the shards that reported some. A
+            // replica that has already read further back by itself must not be asked again.
             let mut far = Cover::default();
             let mut far_shards = ShardSet::new(shards.of());
             for slice in self.turn.slices(&shards, range_ns, self.halvings()) {
@@ -264,7 +267,8 @@ impl<'a> Leader<'a> {
         Ok(shares)
     }
 
-    /// Has each core combine and store some of the rollups.
+    /// Distributes the partial results of rollup rules (`shares`) among this node's cores by output
+    /// series. Each core merges and stores those that it gets.
     async fn combine(
         &self,
         shares: Vec<RollupShare>,

@@ -23,7 +23,8 @@ pub(crate) struct FragmentOutbox {
 }
 
 impl FragmentOutbox {
-    /// Sends the requests of a fragment, together with those of the other tasks that are ready.
+    /// Sends other cores their `requests` to evaluate a part of a query. It yields first, so that
+    /// the requests of other tasks on this core can go in the same messages.
     pub(super) async fn send(
         &self,
         port: &Port<Message>,

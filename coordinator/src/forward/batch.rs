@@ -127,8 +127,9 @@ impl Batch {
 }
 
 impl SeriesSink for Batch {
-    /// Floats and histograms go into separate entries, since Prometheus appends all floats of an
-    /// entry before its histograms.
+    /// Encodes the samples of one series into remote write requests. Floats and histograms go into
+    /// separate `TimeSeries` entries, since Prometheus appends all floats of an entry before its
+    /// histograms.
     fn push(&mut self, labels: &[u8], samples: &Samples<'_>, points: &[DeltaPoint]) {
         debug_assert!(self.chain.is_empty(), "a chain ends with the series that needed it");
         if self.shadow.is_some_and(|shadow| !shadow.includes(labels, &mut self.id)) {

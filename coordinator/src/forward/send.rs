@@ -134,7 +134,8 @@ impl Sender {
         }
     }
 
-    /// Sends chains concurrently, until `give_up` returns. Afterwards no request is in progress.
+    /// Sends `chains` concurrently; each is a list of requests that must be sent in order. Stops
+    /// early if `give_up` returns. Afterwards no request is in progress.
     pub(super) async fn send_all(
         self: &Rc<Self>,
         chains: Vec<Chain>,
@@ -164,9 +165,9 @@ impl Sender {
         }
     }
 
-    /// Sends the requests of `chain` in order, and splits those that are rejected. `halvings` is
-    /// how often they were split already. Any other lasting failure stops the whole round, and is
-    /// returned.
+    /// Sends the requests of `chain` in order. A request whose samples are rejected is sent again
+    /// in two halves; `halvings` is how often these requests were halved already. Any other lasting
+    /// failure is returned, and also stops the other chains that share `round`.
     fn send_chain(
         self: Rc<Self>,
         chain: Chain,
@@ -320,8 +321,9 @@ impl Sender {
         }
     }
 
-    /// Like [`Self::send`], but handles throttling: the throttled tenants are handed to `deferred`.
-    /// If that is not possible, the request is retried after a pause.
+    /// Like [`Self::send`], but handles a target that throttles some tenants: they are added to
+    /// `deferred`, so that their samples are sent later. If that is not possible, the request is
+    /// retried after a pause.
     async fn send_or_defer(
         &self,
         request: &Request,

@@ -56,8 +56,8 @@ impl Drop for Busy<'_> {
 }
 
 impl<'a> LeaderTurn<'a> {
-    /// Marks this node as busy with the job, and polls the other nodes. `None` if another node
-    /// leads.
+    /// Tries to become the leader of a downsampling or forwarding job: marks this node as busy with
+    /// it, and asks the other nodes for their status. `None` if another node is the leader.
     pub(crate) async fn claim(schedule: Schedule<'a>) -> Result<Option<Self>, WindowsError> {
         let busy = Busy { schedule, permit: Some(schedule.statuses.turn.acquire(1).await) };
         // Set the flag before polling, so that if two nodes claim at once, at least one sees the
@@ -75,8 +75,9 @@ impl<'a> LeaderTurn<'a> {
         Ok(turn.poll.may_lead().then_some(turn))
     }
 
-    /// Has a request served for some shards, by nodes that have closed the windows until
-    /// `until_ns`. If a node fails, its shards are served again without it.
+    /// Has `request` served for `shards`, by replicas that have closed their downsampling or
+    /// forwarding windows up to `until_ns`, and so treat further samples for that time as late. If
+    /// a node fails, its shards are served again without it.
     pub(crate) async fn read<T, R>(
         &mut self,
         request: &R,
@@ -120,8 +121,9 @@ impl<'a> LeaderTurn<'a> {
         }
     }
 
-    /// Adds the results of the parts that succeed to `done`. Unlike a query's, no part is hedged:
-    /// another replica may not have closed the windows.
+    /// Reads each planned set of shards from its replicas, and adds the successful results to
+    /// `done`. Unlike in a query, slow reads are not hedged: another replica may still be accepting
+    /// samples into the time windows that are read.
     async fn read_parts<T, R>(
         &self,
         (layout, parts): Plan,
@@ -162,13 +164,15 @@ impl<'a> LeaderTurn<'a> {
         result
     }
 
-    /// Fails unless a majority of each shard's replicas has closed the windows until `until_ns`.
+    /// Fails unless a majority of each shard's replicas has closed the job's time windows up to
+    /// `until_ns`, and so treats further samples for that time as late.
     pub(crate) fn check_majority(&self, until_ns: i64) -> Result<(), WindowsError> {
         self.plan(&self.all_shards()?, until_ns).map(drop)
     }
 
-    /// Plans the reads of `shards`. They always use a majority of the replicas, whatever level
-    /// queries use, because a sample that a window misses is never added later.
+    /// Plans the reads of `shards` for downsampling or forwarding. They always use a majority of
+    /// the replicas, whatever consistency level queries use, because a sample that such a read
+    /// misses is never added later.
     fn plan(&self, shards: &ShardSet, until_ns: i64) -> Result<Plan, WindowsError> {
         let Some(cluster) = self.busy.schedule.fetcher.cluster.get() else {
             let primary = Arc::clone(&self.poll.me);
@@ -223,7 +227,8 @@ impl<'a> LeaderTurn<'a> {
         let count = ((1 + bytes / BYTES_AT_ONCE) << halvings).min(of.into());
         let mut slices = vec![ShardSet::new(of); count as usize];
         for shard in shards.iter() {
-            // Adjacent shards have different primaries, so a batch of them spreads over the nodes.
+            // Adjacent shards are read by different replicas, so a batch of them spreads over the
+            // nodes.
             slices[(u64::from(shard) * count / u64::from(of)) as usize].insert(shard);
         }
 

@@ -83,10 +83,10 @@ impl QueryEngine {
         }
     }
 
-    /// The namespaces from which the whole request would be read now, if a result with this
-    /// `origin` may be cached or reused. `None` if those namespaces differ from the origin's. Also
-    /// `None` if retention hides samples in the range, since the result would then change as time
-    /// passes.
+    /// The namespaces from which each selector of the request would be read now. `origin` has those
+    /// from which a result was read, and the result may be cached or reused only if they are the
+    /// same; otherwise this returns `None`. Also `None` if retention hides samples in the range,
+    /// since the result would then change as time passes.
     fn sources_like(&self, request: &QueryRequest, origin: &Origin) -> Option<Vec<Vec<Source>>> {
         let is_for_m3 = self.fetcher.is_for_m3(&request.fetch).ok()?;
         let plan = self.plan(promql::parse(&request.text).ok()?, request, is_for_m3).ok()?;
@@ -97,7 +97,7 @@ impl QueryEngine {
         (!expires && origin.has_namespaces_of(&sources)).then_some(sources)
     }
 
-    /// Whether retention may hide samples in the range of a fragment.
+    /// Whether retention may hide samples in the time range that the selector of `fragment` reads.
     fn expires(&self, fragment: &Fragment, sources: &[Source], reads_all_raw: bool) -> bool {
         let catalog = self.node.catalog();
         let clock_ns = self.node.cluster_time().latest_ns();
@@ -124,7 +124,8 @@ impl QueryEngine {
     }
 
     /// Evaluates the steps after `known_ms`. If there are none, it only asks the storage for its
-    /// change counters, which show whether the cached result `kept` is still valid.
+    /// counters of writes and deletions of old samples, which show whether the cached result `kept`
+    /// is still valid.
     async fn evaluate_after(
         &self,
         Refresh { request, key, last_ms, permit, .. }: Refresh<'_>,
@@ -181,13 +182,13 @@ impl QueryEngine {
             known_ms = known_ms.min(last_ms.saturating_sub(key.step_ms));
         }
 
-        // The change counters arrive only with an evaluation. If they show that cached steps are
-        // outdated, evaluate again from an earlier step. Changes are counted for only a few ages,
-        // so this ends after a few rounds.
+        // Storage counts writes and deletions of old samples, but those counters arrive only with
+        // an evaluation. If they show that cached steps are outdated, evaluate again from an
+        // earlier step. There are counters for only a few sample ages, so the loop ends soon.
         let mut output = loop {
             let output = self.evaluate_after(refresh, &kept, &sources, known_ms).await?;
-            // The new range may read other metrics: a subquery without a step in it has no
-            // fragment.
+            // The new range may read other metrics: the selectors of a subquery are not read if it
+            // has no step in that range.
             let is_comparable =
                 output.cost.metrics == kept.metrics && output.cost.origin.sources == sources;
             match kept.valid_until(&output.cost.changes).filter(|_| is_comparable) {

@@ -37,8 +37,9 @@ struct Running<'a> {
 }
 
 impl QueryEngine {
-    /// The partial results of this site, and the change counters that the result cache validates
-    /// them by.
+    /// Evaluates the `fragments` (the parts of a query that run where the series are stored) in
+    /// this cluster only. Returns the partial results, and the counters of changes to old samples
+    /// by which the result cache validates them.
     pub(super) async fn fetch_local(
         &self,
         fragments: &[Fragment],
@@ -83,7 +84,7 @@ impl QueryEngine {
         context.is_instant && self.fetcher.cluster.get().is_some()
     }
 
-    /// The namespaces that serve each fragment.
+    /// For the selector of each of the `fragments`, the namespaces to read.
     pub(super) fn choose_sources(
         &self,
         fragments: &[Fragment],
@@ -95,7 +96,9 @@ impl QueryEngine {
             .collect()
     }
 
-    /// The partial results of every fragment from all cores, in the order of the cores.
+    /// Has all cores evaluate the `fragments`, each a selector with the functions that can run
+    /// where its series are stored. Returns each fragment's partial results in the order of the
+    /// cores.
     async fn fetch(
         &self,
         fragments: &[Fragment],
@@ -112,7 +115,7 @@ impl QueryEngine {
         let reads = &context.reads;
         let order = reads.order(fragments.len());
         let mut pending = VecDeque::new();
-        // For each fragment that is done, the memory of its result.
+        // The memory of each selector's result, once it has arrived.
         let mut sizes = vec![None; fragments.len()];
 
         let mut fetched_series = 0;
@@ -193,7 +196,8 @@ impl QueryEngine {
     }
 }
 
-/// The partial results of the fragment that fragment `at` depends on; empty if there is none.
+/// The partial results that the read of selector number `at` has to wait for: those of the other
+/// operand of its join, or of an equal selector. Empty if it waits for none.
 pub(super) fn awaited<'a>(
     reads: &Reads,
     results: &'a [FragmentResult],
@@ -238,8 +242,10 @@ impl Running<'_> {
         self.context.reads.needs_floats(at) && !self.is_whole[at]
     }
 
-    /// Waits for the results of fragment `at`. If it was narrowed and its metric turns out to have
-    /// native histograms, it is read again in full, since those may raise annotations.
+    /// Waits for the results of fragment (pushed-down selector) number `at`. It may have been read
+    /// with extra matchers, to skip series that a join would drop. If its metric then turns out to
+    /// have native histograms, it is read again without them, since histograms may raise
+    /// annotations.
     async fn receive(
         &mut self,
         mut pending: Pending<FragmentResponse>,
@@ -279,8 +285,8 @@ impl Running<'_> {
         self.context.memory.free_left(responses.map(|response| response.held_bytes).sum());
     }
 
-    /// Counts the results of other nodes against the query's memory, and records the change
-    /// counters of all `nodes`.
+    /// Counts the results of other nodes against the query's memory. For the result cache, it
+    /// records each node's counters of changes to old samples.
     fn take(
         &mut self,
         mut nodes: Vec<NodeResults<FragmentResponse>>,

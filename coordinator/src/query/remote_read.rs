@@ -35,15 +35,16 @@ pub(super) struct RawRead {
 }
 
 impl RawRead {
-    /// The query for another site.
+    /// The query to send to a remote cluster. An extra matcher tells it that m3ring is asking, and
+    /// what it needs besides the samples.
     pub(super) fn for_site(&self) -> SeriesQuery {
         let mut query = self.query.clone();
         query.matchers.push(details::marker(self.for_query));
         query
     }
 
-    /// This read, with its start moved back if its range is shorter than [`RANGE_MIN_MS`], which
-    /// merging the series of several sites needs.
+    /// This read, with its start moved back if its range is shorter than [`RANGE_MIN_MS`]. Merging
+    /// several clusters' copies of a series needs that much of it.
     fn extended(&self) -> Self {
         let mut read = self.clone();
         let SeriesQuery { start_ms, end_ms, .. } = &mut read.query;
@@ -118,8 +119,8 @@ impl QueryEngine {
             reads.push(RawRead { query, for_query, is_counter: false });
         }
 
-        // A read from another site must not fan out again, or it could loop: a Prometheus passes it
-        // on to its own remotes, which may include that site.
+        // A read from another m3ring cluster must not fan out again, or it could loop: a Prometheus
+        // passes it on to its own remotes, which may include that cluster.
         let selectors = reads.iter().map(|read| read.query.matchers.as_slice());
         let sites = self.fetcher.sites(ReadKind::Series, selectors, context);
         let sites = sites.filter(|_| !is_from_site);
@@ -145,8 +146,8 @@ impl QueryEngine {
         Ok((outputs, notes))
     }
 
-    /// Reads series from `sites`, or else from this site alone. Each series is there once, and they
-    /// are sorted by labels.
+    /// Reads raw series from `sites` (this cluster and remote ones), or from this cluster alone if
+    /// that is `None`. Copies of a series are merged, and the series are sorted by labels.
     pub(super) async fn read_raw(
         &self,
         sites: Option<&SiteFanOut<'_>>,
@@ -179,7 +180,7 @@ impl QueryEngine {
         let mut different = None;
         for ((all, read), extended) in found.iter_mut().zip(reads).zip(&extended) {
             let mut turn = self.node.turns().begin_for(context.memory.owner()).await;
-            // The sort is stable, so for equal labels this site's series stays first, then each
+            // The sort is stable, so for equal labels the local series stays first, then each
             // remote's.
             turn.run(sort(all)).await;
             for one in std::mem::take(all) {
@@ -214,8 +215,9 @@ impl QueryEngine {
         Ok((found, notes))
     }
 
-    /// Reads this site's series. With `part`, it returns only the series that match it, and the
-    /// results of this site's recording and alerting rules.
+    /// Reads series from this cluster, without its remotes. If the matcher `part` is given, it
+    /// returns only the series that match it, plus the results of this cluster's recording and
+    /// alerting rules.
     async fn read_local(
         &self,
         reads: &[RawRead],
@@ -293,8 +295,8 @@ impl QueryEngine {
         Ok((found, notes))
     }
 
-    /// Reads the series of one selector from this site. Also returns whether a limit left series
-    /// out, and warnings about block files that are corrupt or gone.
+    /// Reads the series of one selector from this cluster, without its remotes. Also returns
+    /// whether a limit left series out, and warnings about block files that are corrupt or gone.
     async fn read_one(
         &self,
         request: ReadSeries,
@@ -374,8 +376,9 @@ async fn sort(series: &mut Vec<DetailedSeries>) {
     slices::sort_by(series, |a, b| a.series.labels.cmp(&b.series.labels)).await;
 }
 
-/// Prepares sorted series for a remote read response: adds the extra series that encode their
-/// details (see [`details`]), and removes the labels in `strip`.
+/// Prepares sorted series for a remote read response. It adds extra series that carry what the
+/// protocol has no field for, such as start timestamps and resolutions (see [`details`]), and
+/// removes the labels in `strip`.
 async fn for_client(found: Vec<DetailedSeries>, strip: &[String]) -> Vec<Series> {
     let mut lists = Vec::new();
     let series = slices::collect(found.into_iter().map(|one| {

@@ -28,8 +28,8 @@ const PARTIALS_BYTES_MIN: usize = 32 << 10;
 const PARTIALS_BYTES_MAX: usize = 1 << 30;
 
 impl QueryEngine {
-    /// Serves a [`FragmentsRequest`] from this site's series. The notes hold the memory of the
-    /// response.
+    /// Serves a [`FragmentsRequest`], by which another cluster pushes parts of a query down to this
+    /// one. Returns the encoded partial results, and notes that keep their memory reserved.
     #[boxed]
     pub async fn evaluate_fragments(
         &self,
@@ -40,8 +40,9 @@ impl QueryEngine {
             CoordinatorError::Invalid(format!("the body is no request for fragments: {error}"))
         })?;
 
-        // A `remote_only` node declines. The other site then falls back to remote read, whose
-        // response has a warning that explains the problem.
+        // A node that is configured to read only from remotes (`remote_only`) declines. The
+        // requesting cluster then falls back to remote read, whose response has a warning that
+        // explains the problem.
         let Some(request) = request.filter(|_| !self.fetcher.reads_only_remotes()) else {
             return Ok((FragmentsResponse::declined(), Notes::default()));
         };
@@ -88,7 +89,9 @@ impl QueryEngine {
         Ok(self.in_turns(&context, response.encode()).await)
     }
 
-    /// The partial results of all sites. `query` is what a remote needs to plan the `fragments`.
+    /// Evaluates the `fragments` (the parts of a query that can be pushed down) over the series of
+    /// this cluster and the remote ones in `sites`. `query` is what a remote needs to build the
+    /// same fragments.
     pub(super) async fn fetch_from_sites(
         &self,
         sites: &SiteFanOut<'_>,
@@ -132,7 +135,8 @@ impl QueryEngine {
         Ok(all)
     }
 
-    /// Evaluates each fragment over its series, taking turns with other queries.
+    /// Evaluates each fragment (a selector with the functions directly above it) on this core, over
+    /// raw `series` that were fetched for it. Yields regularly to other queries.
     async fn evaluate_series(
         &self,
         fragments: &[Fragment],
@@ -196,7 +200,8 @@ impl QueryEngine {
     }
 }
 
-/// Has a site evaluate `fragments`; `None` if it cannot.
+/// Has a remote cluster evaluate the `fragments` of a query on its own series, and return partial
+/// results. `None` if it cannot, so that raw series must be read instead.
 async fn push_down(
     sites: &SiteFanOut<'_>,
     asked: &AskedSite<'_>,
@@ -242,8 +247,9 @@ async fn push_down(
     }
 }
 
-/// Decodes a site's partial results. Their decoded size is not known in advance, so it reserves
-/// twice the body's size, and doubles the reservation until decoding succeeds.
+/// Decodes the partial query results of a remote cluster. Their decoded size is not known in
+/// advance, so it reserves twice the body's size, and doubles the reservation until decoding
+/// succeeds.
 async fn decode_within_memory(
     fragments: &[Fragment],
     body: &[u8],
@@ -266,7 +272,7 @@ async fn decode_within_memory(
     Err(RemoteError::TooLarge(format!("partial results of over {PARTIALS_BYTES_MAX} bytes")))
 }
 
-/// Copies of `fragments` that select only the series matching `part`.
+/// Copies of `fragments`, with the matcher `part` added to the selector of each.
 fn restricted<'a>(
     fragments: impl Iterator<Item = &'a Fragment>,
     part: Option<&Matcher>,
@@ -276,7 +282,8 @@ fn restricted<'a>(
     fragments
 }
 
-/// The read of the samples that a fragment needs.
+/// The read of the raw samples that are needed to evaluate `fragment`, a part of a query with one
+/// selector.
 fn raw_read(fragment: &Fragment) -> RawRead {
     let selection = &fragment.selection;
     let end_ms = selection.end_ms.saturating_sub(i64::from(fragment.reads_open_end()));

@@ -43,7 +43,8 @@ impl Reader {
         PlanOptions { only, penalty: None, is_small: self.small.is_some() }
     }
 
-    /// As [`Self::with_owners_on`], with the storage nodes.
+    /// Runs the read `work` with the storage nodes that are chosen to serve it, and retries as
+    /// [`Self::with_owners_on`] does.
     pub(crate) fn with_owners<T>(
         self,
         fetch: &FetchOptions,
@@ -52,9 +53,10 @@ impl Reader {
         self.with_owners_on(Side::Storage, fetch, work)
     }
 
-    /// Runs the read `work` with the owners of the data on one side. The work restarts without a
-    /// node that fails. It also restarts if the namespaces change, so `work` chooses them itself.
-    /// Also returns whether fewer replicas were read than the consistency level requires.
+    /// Chooses the replicas that serve a read, among the storage nodes or the aggregator tier as
+    /// `side` says, and runs `work` with them. The work restarts without a node that fails. It also
+    /// restarts if the namespaces change, so `work` chooses the namespaces itself. Also returns
+    /// whether fewer replicas were read than the consistency level requires.
     pub(crate) async fn with_owners_on<T>(
         self,
         side: Side,
@@ -63,7 +65,8 @@ impl Reader {
     ) -> Result<(T, Option<UnmetLevel>), CoordinatorError> {
         let mut failed = Nodes::new();
         let Some(cluster) = &self.cluster else {
-            // Without peers the primary needs no id. Cores hash no series for a set of all shards.
+            // A standalone node serves the whole read itself, so its id is not needed. With a set
+            // of all shards, the cores need not hash any series to find its shard.
             let shards = Arc::new(ShardSet::all(1));
             let parts = Rc::from([ReadPart { primary: "".into(), second: Vec::new(), shards }]);
             let owners = Owners { reader: self, parts, level: ReadLevel::One, failed };
@@ -160,8 +163,9 @@ pub(crate) struct Owners {
 }
 
 impl Owners {
-    /// Sends a request to the owners, each for its shards. `series_max` says for each core of each
-    /// part how many series it may read, unless the request says it for all.
+    /// Sends a request to the replicas chosen for this read, each for its shards. `series_max` says
+    /// how many series each core of each such replica may read; `None` if the request has one limit
+    /// for all.
     pub(crate) fn read_shards<R: Sharded>(
         &self,
         request: R,
@@ -174,8 +178,8 @@ impl Owners {
         ))
     }
 
-    /// Sends the owners a request that is not about samples, so that duplicate results from several
-    /// replicas do no harm.
+    /// Sends a request to every replica chosen for this read, without dividing it by shards. It is
+    /// for requests in which duplicate results from several replicas do no harm.
     pub(crate) fn read_nodes<R: ToOwner + ReadRpc>(
         &self,
         request: R,
@@ -189,7 +193,8 @@ impl Owners {
         Pending(Box::pin(ByNodes::new(owners, read).gather()))
     }
 
-    /// The owners' change counters, by which the result cache validates its entries.
+    /// Asks the replicas chosen for this read for their counters of writes and deletions of old
+    /// samples, by which the result cache validates its entries.
     pub(crate) async fn last_changes(
         &self,
         limits: &RequestLimits,
@@ -198,7 +203,8 @@ impl Owners {
         Ok(Box::pin(ByNodes::new(self.clone(), read).gather()).await?.responses.concat())
     }
 
-    /// Reads all parts. In a cluster, slow parts are hedged; a standalone node just waits.
+    /// Reads all `parts`, each a set of shards with the replicas that serve it. In a cluster, slow
+    /// parts are hedged; a standalone node just waits.
     async fn gather<H: Hedged>(
         &self,
         read: &H,
@@ -268,13 +274,13 @@ impl<T: Send + 'static> Pending<T> {
         }))
     }
 
-    /// Waits for the responses of all cores, in the order of the parts.
+    /// Waits for the responses of all cores, node by node in the order of the read's plan.
     pub(crate) async fn all(self) -> Result<impl Iterator<Item = T>, ReadError> {
         Ok(self.0.await?.responses.into_iter().flat_map(|node| node.responses))
     }
 
-    /// Waits for the results of all nodes, and returns the owners that responded. They differ from
-    /// the `planned` ones if a node was slow.
+    /// Waits for the results of all nodes. Also returns the replicas that served the read, which
+    /// differ from the `planned` ones if a slow node was replaced by a hedge.
     pub(crate) async fn by_node(
         self,
         planned: &Owners,
@@ -311,8 +317,8 @@ impl<R: Sharded> Hedged for ByShards<R> {
         let mut limits = self.limits.clone();
         let mut node = None;
         if is_substitute && reader.remote(&part.primary).is_none() {
-            // A substitute may be discarded. So, like another node's result, it counts against the
-            // query's memory only once it is used.
+            // This read is a hedge, and its result may be discarded. So, like another node's
+            // result, it counts against the query's memory only once it is used.
             limits.budget =
                 Some(reader.shared.storage.queries_memory.begin_for(self.limits.owner().cloned()));
             node = Some(Arc::clone(&part.primary));
@@ -337,8 +343,8 @@ impl<R: Sharded> Hedged for ByShards<R> {
 
     fn substitutes(&self, late: &[ReadPart], slow: &Nodes) -> Option<Vec<ReadPart>> {
         if self.series_max.is_some() {
-            // Do not hedge: the limits are for exactly the cores that have just counted their
-            // series.
+            // Do not hedge: `series_max` has limits for exactly the cores that have just counted
+            // their series, and none for those of other replicas.
             return None;
         }
 
@@ -397,9 +403,9 @@ impl<T, F: AsyncFn(ReadPart) -> Result<T, ReadError>> Hedged for ByNodes<F> {
         self.owners.avoid(slow);
     }
 
-    /// One part for each node that the plan without the `slow` nodes needs, and that has not
-    /// responded yet. The list is usually empty, because the nodes that have responded meet the
-    /// consistency level.
+    /// Plans a hedge: one request for each node that a plan without the `slow` nodes needs, and
+    /// that has not responded yet. The list is usually empty, because the nodes that have responded
+    /// meet the consistency level.
     fn substitutes(&self, late: &[ReadPart], slow: &Nodes) -> Option<Vec<ReadPart>> {
         let plan = self.owners.plan_without(slow, None)?;
         let needed = nodes_of(&plan);

@@ -33,8 +33,8 @@ fn hash_of(fragment: &Fragment) -> u64 {
 }
 
 impl SmallSelectors {
-    /// The state for reading `fragments` as a small query; `None` unless all of them were small the
-    /// last time.
+    /// The state for evaluating a query on one replica instead of dividing it among all. `None`
+    /// unless the selectors of all `fragments` read little data the last time.
     pub(crate) fn read_of(&self, fragments: &[Fragment]) -> Option<SmallRead> {
         let known = self.0.borrow();
         if !fragments.iter().all(|fragment| known.contains(&hash_of(fragment))) {
@@ -46,7 +46,8 @@ impl SmallSelectors {
         Some(SmallRead { range_ns, digests: RefCell::default() })
     }
 
-    /// Records whether `fragment` is small, from the `bytes` that it has just read on all nodes.
+    /// Remembers whether the selector of `fragment` reads little enough for one replica to evaluate
+    /// it, from the `bytes` that it has just read on all nodes.
     pub(crate) fn note(&self, fragment: &Fragment, bytes: u64) {
         let mut known = self.0.borrow_mut();
         if bytes > BYTES_MAX {
@@ -81,15 +82,16 @@ pub(crate) struct SmallRead {
 }
 
 impl SmallRead {
-    /// The state for another attempt of the same query. Digests are dropped, since they are valid
-    /// for only one placement.
+    /// The state for another attempt of the same query. The comparisons with other replicas
+    /// (`digests`) are dropped, since they are valid for only one placement.
     pub(crate) fn restarted(&self) -> Self {
         Self { range_ns: self.range_ns, digests: RefCell::default() }
     }
 
-    /// The digest of `node` for at least `periods`. Only the query's first call for it runs `read`.
-    /// Sharing is safe because the digest is read after the query began, and so covers every write
-    /// acknowledged before the query.
+    /// The result of comparing recent writes with the replica `node` (a digest), for at least the
+    /// time ranges `periods`. Only the query's first call runs `read`, and later ones share its
+    /// result. That is safe because the comparison is made after the query began, and so covers
+    /// every write acknowledged before the query.
     pub(crate) async fn digest(
         &self,
         node: &Arc<str>,

@@ -31,7 +31,9 @@ const AHEAD: &str = "ahead";
 /// The label of a series that lists [`RESOLUTIONS`], [`STARTS`] or [`POINTS`].
 const DETAIL_LABEL: &str = "__m3ring_details__";
 
-/// The matcher that marks a remote read as coming from a site, and says which details it wants.
+/// A matcher that every series satisfies, to add to a remote read. It marks the read as coming from
+/// another m3ring, and its value lists what is wanted besides samples, such as resolutions and
+/// start timestamps.
 pub(crate) fn marker(for_query: Option<QueryRead>) -> Matcher {
     let mut words = vec![SAMPLES];
     if let Some(QueryRead { reach, uses_starts }) = for_query {
@@ -42,20 +44,22 @@ pub(crate) fn marker(for_query: Option<QueryRead>) -> Matcher {
     Matcher::new(MatchOp::NotEqual, REQUEST_LABEL, words.join(","))
 }
 
-/// Whether a read comes from a site, directly or through a Prometheus.
+/// Whether this is the matcher that marks a remote read as coming from another m3ring, directly or
+/// through a Prometheus.
 #[must_use]
 pub fn is_marker(matcher: &Matcher) -> bool {
     matcher.name == REQUEST_LABEL
 }
 
-/// Whether a query has a marker with this word.
+/// Whether `query` has the matcher that marks a read from another m3ring, with `word` in its
+/// comma-separated value.
 fn wants(query: &SeriesQuery, word: &str) -> bool {
     let mut markers = query.matchers.iter().filter(|matcher| is_marker(matcher));
     markers.any(|marker| marker.value.split(',').any(|one| one == word))
 }
 
-/// Decodes the marker of another site's `query`: what it needs besides the samples in its range.
-/// `None` if it wants only those samples.
+/// What another m3ring needs besides the samples in the range of its `query`, as a special matcher
+/// in the query says. `None` if it wants only those samples.
 pub(crate) fn wanted_by(query: &SeriesQuery) -> Option<QueryRead> {
     let reach = ReadRange {
         range_ns: range_ns(query.start_ms, query.end_ms),
@@ -85,7 +89,8 @@ pub(crate) fn times_of(
     )
 }
 
-/// The extra series that carry the details of a series in a response.
+/// Encodes a series' resolutions, start timestamps and times of delta points as extra series, since
+/// a remote read response has no fields for them.
 pub(crate) fn encode(DetailedSeries { series, details }: &DetailedSeries) -> Vec<Series> {
     let last_ms = series.points.last().map_or(0, |(ms, _)| *ms);
     let mut resolutions = details.resolutions.clone();
@@ -104,7 +109,8 @@ pub(crate) fn encode(DetailedSeries { series, details }: &DetailedSeries) -> Vec
     lists.map(encode).collect()
 }
 
-/// Removes the lists of details from a response, and returns them by the labels of their series.
+/// Removes from a remote read response the extra series that encode start timestamps, resolutions
+/// and times of delta points. Returns their content by the labels of the series that they describe.
 pub(crate) fn decode(pieces: &mut Vec<Series>) -> BTreeMap<Labels, SeriesDetails> {
     let mut all = BTreeMap::<Labels, SeriesDetails>::new();
     for list in pieces.extract_if(.., |piece| piece.labels.get(DETAIL_LABEL).is_some()) {

@@ -113,8 +113,8 @@ impl Remotes {
 
         each.map(|(remote, selectors)| {
             let options = &remote.options;
-            // A site gets less than the remaining time, so that the read can still name the site in
-            // its error, or finish without it.
+            // A remote gets less than the remaining time, so that the read can still name the
+            // remote in its error, or finish without it.
             let share = match options.error_behavior {
                 ErrorBehavior::Fail => left - left / 20,
                 ErrorBehavior::Warn => left - left / 4,
@@ -128,7 +128,8 @@ impl Remotes {
 }
 
 impl<'a> SiteFanOut<'a> {
-    /// Plans a read of `selectors`; `None` if it is a read of this site alone.
+    /// Plans which remote clusters a read of `selectors` asks; `None` if it reads only this
+    /// cluster.
     pub(crate) fn plan(
         (remotes, filter): (&'a Remotes, Filter),
         selectors: &[&[Matcher]],
@@ -151,12 +152,15 @@ impl<'a> SiteFanOut<'a> {
         Some(Self { storage, limits, memory, asks_local, has_rule_metric, asked, report })
     }
 
-    /// Whether no series is asked for at two sites, so that partial results can be combined.
+    /// Whether each series is read from only one cluster, so that each can evaluate its part of a
+    /// query and the partial results can be combined.
     pub(crate) fn is_disjoint(&self) -> bool {
         !self.has_rule_metric && self.asked.iter().all(|asked| asked.remote.options.owns.is_some())
     }
 
-    /// Reads samples at all sites concurrently. `local` gets the matcher for this site's series.
+    /// Reads from this cluster and the remote ones concurrently. `local` gets a matcher that leaves
+    /// out the series for which a remote is responsible. If such a remote fails, `local` is called
+    /// again for its series.
     pub(crate) async fn gather<L, R>(
         &self,
         local: impl AsyncFn(Option<&Matcher>) -> Result<L, CoordinatorError>,
@@ -170,8 +174,8 @@ impl<'a> SiteFanOut<'a> {
         Ok(gathered)
     }
 
-    /// Runs the work of all sites concurrently, until it is done or the read fails. Also returns
-    /// the remotes that the read goes on without.
+    /// Runs the `local` work and that of each remote cluster concurrently, until all is done or the
+    /// read fails. Also returns the remotes that failed but only cause a warning.
     pub(crate) async fn join<L, R>(
         &self,
         local: impl Future<Output = Result<L, CoordinatorError>>,
@@ -221,15 +225,15 @@ impl<'a> SiteFanOut<'a> {
         Ok((gathered, failed))
     }
 
-    /// Whether the error only says that the site lacks the requested namespace, and the read allows
-    /// that.
+    /// Whether the error only says that the remote lacks the requested namespace, and the read
+    /// allows that.
     fn is_absence(&self, error: &RemoteError) -> bool {
         self.limits.may_lack_storage
             && matches!(error, RemoteError::Status { code: ErrorCode::NoPolicy, .. })
     }
 
-    /// Makes a request, within the site's time and the read's memory, and counts it. `what`
-    /// describes it in a trace.
+    /// Makes a request to a remote cluster, within that remote's deadline and the read's memory,
+    /// and counts it in the statistics. `what` describes it in a trace.
     pub(crate) async fn call<T>(
         &self,
         asked: &AskedSite<'_>,
@@ -239,8 +243,8 @@ impl<'a> SiteFanOut<'a> {
         let remote = asked.remote;
         let begun = time::now();
 
-        // Count the response in a separate memory account until it is complete. If it grows too
-        // large, only this request fails, and not those to other sites.
+        // Count the response's memory separately from the read's until it is complete. If it grows
+        // too large, only this request fails, and not those to other remotes.
         let account = self.storage.queries_memory.begin().hold();
         let budget = Arc::clone(self.storage.memory.budget());
         let call = RemoteCall::new(asked.deadline, self.limits.clone(), account, budget);
@@ -276,9 +280,9 @@ impl<'a> SiteFanOut<'a> {
         Ok(reply.value)
     }
 
-    /// Reads raw series from a site, with one result for each of the `queries` that `asked`
-    /// selects. The results are checked: each series appears once, matches its query, and has only
-    /// samples that the query asked for.
+    /// Reads raw series from a remote cluster, with one result for each of the `queries` that
+    /// `asked` selects. The results are checked: each series appears once, matches its query, and
+    /// has only samples that the query asked for.
     pub(crate) async fn read(
         &self,
         asked: &AskedSite<'_>,
@@ -336,7 +340,8 @@ impl<'a> SiteFanOut<'a> {
         Ok(results)
     }
 
-    /// Adds the warnings of and about the sites to `notes`. Returns a trace span for each request.
+    /// Adds to `notes` the warnings that the remotes sent, and those about remotes that failed.
+    /// Returns a trace span for each request.
     pub(crate) fn finish(self, notes: &mut Notes) -> Vec<TraceSpan> {
         let report = self.report.into_inner();
         notes.append(report.notes);
@@ -344,8 +349,9 @@ impl<'a> SiteFanOut<'a> {
     }
 }
 
-/// Joins the pieces of a response's series, and drops what was not asked for. Prometheus adds its
-/// external labels after it has matched, and sends whole chunks.
+/// Merges the entries of a remote read response that have equal labels, and drops the series and
+/// samples that were not asked for. Those occur because Prometheus adds its external labels after
+/// it has matched, and sends whole chunks.
 async fn checked(
     mut pieces: Vec<Series>,
     query: &SeriesQuery,
@@ -388,8 +394,9 @@ async fn checked(
     Ok(all.into_iter().map(with_details).collect())
 }
 
-/// With `is_owned`, a matcher for the series that `remotes` own; without it, a matcher for all
-/// other series. `None` if they own none.
+/// A remote may be configured to own the series with certain values of a label, such as
+/// `region="eu"`. With `is_owned`, this returns a matcher for the series that `remotes` own;
+/// without it, a matcher for all other series. `None` if they own none.
 fn owned_by<'a>(remotes: impl IntoIterator<Item = &'a Remote>, is_owned: bool) -> Option<Matcher> {
     let owns: Vec<_> = remotes.into_iter().filter_map(|one| one.options.owns.as_ref()).collect();
     let label = &owns.first()?.label;

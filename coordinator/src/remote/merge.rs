@@ -37,8 +37,9 @@ impl From<Series> for DetailedSeries {
 /// A sample that is no stale marker: its time, and its value or the count of its histogram.
 type Live = (i64, f64);
 
-/// Adds the samples of a `later` source to `first`. If the series is read as a counter, a change of
-/// source is no reset. Returns whether the sources have different counters under these labels.
+/// Merges two clusters' versions of one series: adds the samples of the less preferred one,
+/// `later`, to `first`. If the series is read as a counter, switching between the two does not look
+/// like a reset. Returns whether they are different counters that just have the same labels.
 pub(crate) fn merge(first: &mut DetailedSeries, later: DetailedSeries, is_counter: bool) -> bool {
     if is_delta(first.series.labels.as_bytes()) {
         return deltas::merge(first, later);
@@ -58,8 +59,9 @@ pub(crate) fn merge(first: &mut DetailedSeries, later: DetailedSeries, is_counte
     let stretches: Vec<&[Live]> = own.chunk_by(is_continuous).collect();
     let is_own_scrape = is_own_scrape(&stretches, &other);
 
-    // Keep a separate scrape out for one interval around the first source's samples. The range of
-    // the read may just have cut off the first source's next sample, which is no reason to switch.
+    // If the other source is a separate scrape, ignore its samples within one scrape interval of
+    // the first source's. The range of the read may just have cut off the first source's next
+    // sample, which is no reason to switch.
     let margin_ms = if is_own_scrape { interval_ms.min(INTERVAL_MAX_MS) - 1 } else { 0 };
     let covered = cover(&mut first.series, (&stretches, &other), margin_ms);
     debug_assert!(covered.is_sorted_by_key(|range| *range.end()), "covered ranges ascend");
@@ -287,7 +289,8 @@ fn continue_counter(
                 break;
             }
             previous = *value;
-            // Rounding must not leave it below the sample before.
+            // Rounding must not leave the shifted value below `before`, which would look like a
+            // reset.
             *value = (*value + offset).max(before);
         }
     }

@@ -21,8 +21,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl Replica {
-    /// Has all cores of the node pull from all other owners, and sync what they got. Returns
-    /// whether that has surely restored all of `scope`.
+    /// Has all cores of this node copy the samples that they lack from all other replicas, and sync
+    /// them to disk. Returns whether that has surely restored all of `scope`.
     #[boxed]
     pub async fn bootstrap(&self, scope: &BootstrapScope) -> Result<bool, ReplicaError> {
         let port = &self.cluster.port;
@@ -78,7 +78,8 @@ impl Replica {
         Ok(self.node.digests.of_everything(&all).await?)
     }
 
-    /// Pulls this core's series.
+    /// Copies the missing samples of this core's series in `scope` from all other replicas. Returns
+    /// what could not be restored.
     pub(super) async fn bootstrap_core(
         &self,
         scope: BootstrapScope,
@@ -86,8 +87,8 @@ impl Replica {
         let cluster = &self.cluster;
         let layout = cluster.placed_layout()?;
         let topology = &layout.topology;
-        // Include frozen shards that are moving to this node: the move may have finished without
-        // this node knowing it yet.
+        // Include shards whose move to this node is in its last step (frozen): the move may have
+        // finished without this node knowing it yet.
         let is_own =
             |one: &ShardReplica| cluster.is_me(&one.instance) && (one.holds() || one.is_frozen);
         let own =
@@ -126,15 +127,16 @@ impl Replica {
         }
         for core in cores {
             self.pull_backlog(&core, &backlog, Blocks::All).await?;
-            // Ask for corrupt blocks after the pull, since its reads may be what finds them.
+            // Ask the peer for its corrupt blocks only after copying, since reading them for the
+            // copy may be what finds the corruption.
             let blocks = self
                 .call(&core, ListBlocks { with_hidden: true, divides_periods: true })
                 .await?
                 .corrupt;
             corrupt.push((core.node.id, blocks));
         }
-        // Only core 0 imports the peers' pending recomputations of windows. Such a job covers the
-        // series of all cores, whichever core holds it.
+        // Only core 0 takes over the peers' pending jobs to recompute downsampled values. Such a
+        // job covers the series of all cores, whichever core holds it.
         if backlog.is_everything && cluster.port.core() == CoreId::FIRST {
             let sources = owners.iter().map(|(node, _)| &node.id).collect();
             self.import_late(sources).await?;

@@ -114,12 +114,14 @@ impl Replica {
         Ok(())
     }
 
-    /// The first and the last core of this node that have shards of a group.
+    /// The first and the last core of this node that have shards in the shard range of a `group` of
+    /// block files.
     fn cores_of(&self, group: &FileGroup) -> (CoreId, CoreId) {
         self.cluster.shared.storage.shards.cores_of(group.part)
     }
 
-    /// The groups of a peer that may have series of this core.
+    /// Lists a peer's block files that may have series of this core, grouped by block and shard
+    /// range.
     async fn list_groups(&self, from: &PeerCore) -> Result<Vec<FileGroup>, ReplicaError> {
         let mut groups = self.call(from, ListFiles { objects_unless: None }).await?.groups;
         let core = self.cluster.port.core();
@@ -128,8 +130,9 @@ impl Replica {
         Ok(groups)
     }
 
-    /// Estimates how many bytes this core will fetch of each group of the peer `from`. Shards that
-    /// the peers `before` it provide are not counted.
+    /// Estimates how many bytes this core will fetch from the peer `from`, for each of its `groups`
+    /// (the files of one block and shard range). Shards that the peers in `before` provide are not
+    /// counted.
     fn plan_groups<'a>(
         &'a self,
         from: &'a PeerCore,
@@ -156,8 +159,9 @@ impl Replica {
         groups.into_iter().map(plan).collect()
     }
 
-    /// The shards of a peer's group that are worth fetching as files: those of which this core has
-    /// less than half of the samples. The other shards are left to the pull.
+    /// The shards for which it is worth fetching a `group` of a peer's block files whole: those of
+    /// which this core has less than half of the samples. The other shards are later copied sample
+    /// by sample.
     async fn lacking_shards(
         &self,
         from: &PeerCore,
@@ -175,7 +179,8 @@ impl Replica {
             return Ok(new);
         }
 
-        // Both sides cache the digests of each block, which the pull needs anyway.
+        // Comparing sample counts costs little: both nodes cache the checksums of each block, and
+        // the sample-by-sample copy that follows needs them anyway.
         let shards = Arc::new(new);
         let mut samples: BTreeMap<u32, [u64; 2]> = BTreeMap::new();
         for period in transfers.blocks_of(period) {
@@ -201,9 +206,9 @@ impl Replica {
         Ok(lacking)
     }
 
-    /// Fetches the `wanted` shards of a group, on the core that keeps its shard range, and has all
-    /// cores concerned install the files. The future must not be dropped early, or the block would
-    /// stay locked.
+    /// Fetches the `wanted` shards of a peer's `group` (the files of one block and shard range),
+    /// and has all cores concerned start serving the files. Runs on the core that keeps that shard
+    /// range. The future must not be dropped early, or the block would stay locked.
     pub(super) async fn fetch_group(
         self: &Rc<Self>,
         (source, group, wanted): (FileSource, FileGroup, Arc<ShardSet>),
@@ -235,8 +240,8 @@ impl Replica {
         fetched
     }
 
-    /// Downloads files with the `wanted` shards of a group, and writes them to disk. `None` if no
-    /// files were received, so that the pull must copy the samples.
+    /// Downloads the `wanted` shards of a `group` of a peer's block files, and writes them to disk.
+    /// `None` if no files were received, so that the block must be copied sample by sample.
     async fn receive_group(
         self: &Rc<Self>,
         source: &FileSource,
@@ -271,8 +276,8 @@ impl Replica {
 
         let asked = (source.incarnation, group, shards);
         match self.node.transfers.receive(asked, offer, next).await {
-            // The received file is invalid. Fall back to the pull, whose reads also make the source
-            // notice the corruption.
+            // The received file is invalid. Fall back to copying sample by sample, which also makes
+            // the source notice the corruption.
             Err(error) if error.is_of_content() => {
                 tracing::warn!(node = %source.id, %error, "the block is copied sample by sample");
                 Ok(None)
@@ -306,8 +311,8 @@ impl Replica {
         }
     }
 
-    /// The blocks for which this core has received all of a peer's data as files. The pull skips
-    /// them, which saves decoding them for a comparison.
+    /// The blocks for which this core has received all of a peer's data as whole files. The
+    /// sample-by-sample copy skips these blocks, which saves decoding them for a comparison.
     pub(super) async fn received_blocks(
         &self,
         from: &PeerCore,
@@ -324,8 +329,9 @@ impl Replica {
                 group.is_flushed && transfers.has_received(source, group, &from.shards)
             });
 
-        // A merged period and the late files of its blocks are separate groups. A block is complete
-        // only if all groups that touch it were received.
+        // A block's samples can be in several groups of files: a compacted file that spans several
+        // blocks, and files with samples that arrived later. A block is complete only if all groups
+        // that overlap it were received.
         let others: Vec<Period> = others.iter().map(|group| group.block).collect();
         let blocks = received.iter().flat_map(|group| transfers.blocks_of(group.block));
         let blocks = blocks.filter(|block| !block.touches(&others)).collect();
@@ -333,7 +339,8 @@ impl Replica {
     }
 }
 
-/// The requests for all bytes of an offer, in order.
+/// The requests for all bytes of the files that a peer has offered, in order, each for at most
+/// `len_max` bytes.
 fn pieces(offer: &FileOffer, len_max: u64) -> impl Iterator<Item = ReadPiece> + use<> {
     let id = offer.id;
     offer.files.clone().into_iter().enumerate().flat_map(move |(file, named)| {

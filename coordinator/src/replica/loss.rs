@@ -39,9 +39,9 @@ impl Losses<'_> {
             || self.is_shared(|_| true, |holders| holders)
     }
 
-    /// Whether some shard has too many replicas with a loss. This node always counts as one, and a
-    /// peer counts if `counts` accepts one of its lost periods. `needed` maps a shard's number of
-    /// replicas to how many are too many.
+    /// Whether some shard has too many replicas that have lost data. This node always counts as
+    /// one, and a peer counts if `counts` accepts one of the time ranges that it has lost. `needed`
+    /// maps a shard's number of replicas to how many are too many.
     fn is_shared(&self, counts: impl Fn(Period) -> bool, needed: impl Fn(u32) -> u32) -> bool {
         let peers = self.of_peers.iter().filter(|(_, lost)| lost.iter().copied().any(&counts));
         let affected: BTreeSet<&str> = btree::set(peers.map(|(id, _)| &**id).chain([self.me]));
@@ -60,7 +60,7 @@ impl Losses<'_> {
 
 impl Replica {
     /// This core's blocks, and those that are corrupt. While the node has lost an unknown part of
-    /// its data, all periods are reported as corrupt.
+    /// its data, the whole time range of every namespace is reported as corrupt.
     pub(super) fn list_blocks(&self, request: &ListBlocks) -> BlockList {
         let mut list = self.node.files.blocks(request.with_hidden, request.divides_periods);
         if self.node.has_unrecovered_loss() || !self.cluster.is_complete(&self.cluster.me.id) {

@@ -46,8 +46,8 @@ pub(super) enum Blocks {
 }
 
 impl Replica {
-    /// Copies all samples that the peer has and this core lacks in the periods of `backlog`, newest
-    /// first, and syncs them.
+    /// Copies all samples that the peer has and this core lacks in the time ranges of `backlog`,
+    /// newest first, and syncs them to disk.
     pub(super) async fn pull_backlog(
         &self,
         from: &PeerCore,
@@ -57,9 +57,9 @@ impl Replica {
         // Deletions come first, or what the peer has deleted would look like a difference.
         self.cluster.take_deletions(&from.node.id).await?;
 
-        // The peer may move samples from its files into objects during the pull, so adopt its
-        // objects both before and after. An error here is returned only after the pull, so that
-        // recent samples are copied even if the bucket is down.
+        // The peer may move samples from its disk to the bucket while they are being copied. So
+        // both before and after, have this node also serve the peer's objects. An error here is
+        // returned only at the end, so that recent samples are copied even if the bucket is down.
         let adopted = self.adopt_objects(from, backlog, blocks).await;
 
         let settled_ns = self.node.now_ns().saturating_sub(IN_FLIGHT_FOR.0);
@@ -70,8 +70,9 @@ impl Replica {
         let list = ListBlocks { with_hidden: blocks == Blocks::All, divides_periods: true };
         let held = self.call(from, list).await?.held;
 
-        // Include hidden samples if retention rules downsample. A missed write can change a window
-        // that was already computed, and the rule hides the write because that window exists.
+        // If retention rules downsample, also compare the samples that they hide. A missed write
+        // can change a downsampled value that was already computed, and the rule hides that write
+        // precisely because the downsampled value exists.
         let downsamples =
             self.node.catalog().retentions.as_ref().is_some_and(|all| all.downsamples());
         let series = if downsamples && !backlog.is_everything { Blocks::All } else { blocks };
@@ -98,8 +99,9 @@ impl Replica {
         self.node.synced().await.map_err(|error| error.to_string()).map_err(ReplicaError::storage)
     }
 
-    /// Has the node adopt the objects that a peer has in the periods of a backlog. Returns whether
-    /// both then have the same objects, and no local copies of them.
+    /// Has this node also serve (adopt) the objects that a peer has in the bucket for the time
+    /// ranges of `backlog`. Returns whether both nodes then have the same objects, and no local
+    /// copies of them.
     pub(super) async fn adopt_objects(
         &self,
         from: &PeerCore,
@@ -209,8 +211,8 @@ impl Replica {
         let pending = spawn_join(async move { node.run_write_job(job).await });
         let response = Some(pending.await).filter(|response| response.panicked.is_none());
         if origin == Origin::Copy && self.node.catalog().downsampling.is_made_of(namespace) {
-            // The downsampler's running summaries lack copied samples, and their windows may still
-            // be open. Make it read those windows from storage.
+            // The downsampler's running aggregates in memory lack the copied samples, which may
+            // fall into windows that are not computed yet. Make it read those windows from storage.
             let windows = &self.node.windows;
             windows.with_downsampler(|downsampler| downsampler.doubt_until(period.last_ns));
         }
@@ -228,10 +230,11 @@ impl Replica {
         failure.map_or(Ok(()), |why| Err(ReplicaError::storage(why)))
     }
 
-    /// Records pulled samples in the journal, so that the other peers compare `period` with this
-    /// core: they may be unable to reach `source`. The source is told to compare only after a
-    /// restart, since it may not have synced the samples. Nothing is recorded during a shard move,
-    /// after which all replicas compare everything anyway.
+    /// Records in the journal, the list of recent writes that peers read, that samples in the time
+    /// range `period` were copied from `source`. The other peers then compare that range with this
+    /// core: they may be unable to reach `source`. The source is told to compare only after it has
+    /// restarted, since it may not have synced the samples. Nothing is recorded during a shard
+    /// move, after which all replicas compare everything anyway.
     pub(super) fn notify_peers(&self, source: &PeerCore, period: Period) {
         let Some(layout) = self.cluster.layout().filter(|_| !source.is_move) else { return };
         let others = self.cluster.peer_cores(&layout).into_iter().filter(|core| core != source);

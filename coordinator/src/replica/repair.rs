@@ -48,16 +48,17 @@ struct Sweep {
     saved_at: Monotonic,
 }
 
-/// The pause between the node's start and its first sweep. It ends when the node's total `uptime`,
-/// over all its runs, is a multiple of `interval`. So a node that restarts more often than the
-/// interval still sweeps.
+/// The pause between the node's start and its first repair run, which compares all blocks with the
+/// peers. It ends when the node's total `uptime`, across restarts, is a multiple of `interval`. So
+/// a node that restarts more often than the interval still repairs.
 fn first_pause(interval: Duration, uptime: Duration) -> Duration {
     let passed = Duration::from_nanos_u128(uptime.as_nanos() % interval.as_nanos().max(1));
     interval.saturating_sub(passed).max(interval.min(FIRST_PAUSE_MIN))
 }
 
 impl Replica {
-    /// Sweeps if repair is enabled, and saves the checksums of blocks; never returns.
+    /// Periodically compares all of this core's blocks with every peer if repair is enabled, and
+    /// saves the checksums of blocks; never returns.
     pub(super) async fn run_repair(self: Rc<Self>, options: RepairOptions) {
         let mut open_due = time::now();
         let mut pause = first_pause(options.interval, self.node.shared().uptime.total());
@@ -87,7 +88,8 @@ impl Replica {
         let peers = self.cluster.peers.all().clone();
         let mut is_complete = !peers.is_empty();
         for peer in peers {
-            // Skip a peer while either side is catching up: they are known to differ then.
+            // Skip a peer while it or this core is catching up on missed writes: they are known to
+            // differ then.
             if peer.is_catching_up.get() || peer.behind_since.get().is_some() {
                 is_complete = false;
             } else if let Err(error) = self.sweep_with(&peer.core, sweep).await {
@@ -103,8 +105,8 @@ impl Replica {
         self.cluster.take_deletions(&peer.node.id).await?;
         let settled_ns = self.node.now_ns().saturating_sub(IN_FLIGHT_FOR.0);
 
-        // A separate task adopts objects. With an empty backlog, this call only asks whether the
-        // peer has all of this node's objects.
+        // With an empty backlog, this call only asks whether the peer has all of this node's
+        // objects in the bucket. A separate task makes this node serve the peer's objects.
         let has_same_objects =
             self.adopt_objects(peer, &Backlog::default(), Blocks::Visible).await?;
 

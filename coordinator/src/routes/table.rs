@@ -46,15 +46,15 @@ impl Tag {
 
     pub(crate) const BUCKETS: usize = 256;
 
-    /// A hash of the tag below [`Self::BUCKETS`]. Tags are numbered like the first entries of a
-    /// table, so the tags of one node's cores seldom collide.
+    /// A hash of this tag, which identifies a core of a replica, below [`Self::BUCKETS`]. Tags are
+    /// the numbers of a table's first entries, so the tags of one node's cores seldom collide.
     #[inline(always)]
     pub(crate) const fn bucket(self) -> usize {
         self.0 as usize % Self::BUCKETS
     }
 
-    /// The tag that the table entry `entry` stands for. It is the entry's number plus one, because
-    /// zero is the tag of an empty cell.
+    /// A tag identifies a core of a replica, and each has its own entry in the route table. This
+    /// returns the tag for `entry`: its number plus one, because zero means that no core is set.
     pub(crate) const fn of_entry(entry: u32) -> Self {
         debug_assert!(entry < NONE - 1, "the tag of an entry is neither zero nor unknown");
         Self(entry + 1)
@@ -226,7 +226,7 @@ impl RouteTable {
         self.width
     }
 
-    /// About how many ordinals are [`REJECTED`].
+    /// About how many times the table has [`REJECTED`] in place of a core's number for a series.
     pub(crate) fn rejected(&self) -> usize {
         self.counts.rejected.load(Relaxed).try_into().unwrap_or(0)
     }
@@ -237,15 +237,16 @@ impl RouteTable {
         self.entries[entry as usize].hash.load(Relaxed)
     }
 
-    /// What the tenant's limits have decided about an entry's series, as `write/limit.rs` encodes
-    /// it. Zero if there is no decision, or no such entry.
+    /// Whether the tenant's series limits have admitted or rejected an entry's series, as
+    /// `write/limit.rs` encodes it. Zero if that is undecided, or there is no such entry.
     #[inline(always)]
     pub(crate) fn decision(&self, entry: u32) -> u64 {
         let word = self.decisions.get().and_then(|all| all.words.get(entry as usize));
         word.map_or(0, |word| word.load(Acquire))
     }
 
-    /// The series id of an entry that has a decision.
+    /// The series id that [`Self::set_decision`] has stored for an entry, together with the
+    /// decision of its tenant's series limits.
     pub(crate) fn series_id(&self, entry: u32) -> u64 {
         self.decisions.get().map_or(0, |all| all.series_ids[entry as usize].load(Relaxed))
     }
@@ -256,7 +257,8 @@ impl RouteTable {
             .get_or_init(|| Decisions { words: zeroed(capacity), series_ids: zeroed(capacity) })
     }
 
-    /// Records a decision, if there is such an entry.
+    /// Records whether the tenant's series limits admit an entry's series, if there is such an
+    /// entry.
     pub(crate) fn set_decision(&self, entry: u32, series_id: u64, decision: u64) {
         let decisions = self.decisions_to_write();
         if let Some(cell) = decisions.words.get(entry as usize) {
@@ -302,20 +304,22 @@ impl RouteTable {
         }
     }
 
-    /// The mask for the bits of an index place that hold the entry's number.
+    /// The mask for the bits of a hash index slot that hold the entry's number. The other bits are
+    /// from the key's hash.
     fn number_mask(&self) -> u32 {
         (self.places.len() - 1) as u32
     }
 
-    /// The index places to search for `key`, in probing order, and the hash bits that the key's
-    /// place must have.
+    /// The slots of the hash index to search for `key`, in probing order, and the hash bits that
+    /// the key's slot must have.
     fn probe(&self, key: Fingerprint) -> (impl Iterator<Item = &AtomicU32>, u32) {
         let hash = key.hash();
         let (before, after) = self.places.split_at((hash as u32 & self.number_mask()) as usize);
         (after.iter().chain(before), (hash >> 32) as u32 & !self.number_mask())
     }
 
-    /// The entry that an occupied index `place` refers to, if that entry has `key`.
+    /// The entry that an occupied slot of the hash index (`place`) refers to, if that entry has
+    /// `key`.
     fn entry_in(&self, place: u32, key: Fingerprint, hash_bits: u32) -> Option<u32> {
         let entry = (place & self.number_mask()) - 1;
         let may_match = place & !self.number_mask() == hash_bits;
@@ -329,8 +333,8 @@ impl RouteTable {
         occupied.find_map(|place| self.entry_in(place, key, hash_bits))
     }
 
-    /// Prefetches the index places of `keys`, which are probably new, so that their cache misses
-    /// overlap.
+    /// Prefetches the hash index slots of `keys`, which are probably new, so that their cache
+    /// misses overlap.
     pub(crate) fn fetch(&self, keys: impl Iterator<Item = Fingerprint>) {
         let first_places = keys.filter_map(|key| self.probe(key).0.next());
         std::hint::black_box(first_places.fold(0, |all, place| all | place.load(Relaxed)));
@@ -357,14 +361,14 @@ impl RouteTable {
         let entry = places.find_map(claim).expect("the index has more places than entries");
         if entry != own {
             // Another core added the key first. Mark this core's duplicate as unused, or a copy of
-            // the table might prefer it to the entry that gets the ordinals.
+            // the table might prefer it to the entry that is really used and updated.
             self.entries[own as usize].key[1].store(0, Relaxed);
         }
         self.remember(previous, entry);
         Some(entry)
     }
 
-    /// Cell number `at` of an entry.
+    /// Cell number `at` of an entry. Each cell holds one replica's number for the entry's series.
     #[inline(always)]
     fn cell(&self, entry: u32, at: usize) -> Option<&Cell> {
         match at.checked_sub(1) {
@@ -374,13 +378,15 @@ impl RouteTable {
         }
     }
 
-    /// All cells of an entry, from number `at` on and then those before it.
+    /// All cells of an entry (one for each replica of its series), from number `at` on and then
+    /// those before it.
     fn cells_from(&self, entry: u32, at: usize) -> impl Iterator<Item = &Cell> + Clone {
         (at..self.width).chain(0..at).filter_map(move |at| self.cell(entry, at))
     }
 
-    /// The ordinal of an entry's series on the slot with `tag`; [`NONE`] if it is unknown. `at` is
-    /// the slot's position among the series' replicas, and says which cell to try first.
+    /// The ordinal of an entry's series: the number by which the replica's core that `tag`
+    /// identifies knows it. [`NONE`] if it is unknown. `at` is that replica's position among the
+    /// series' replicas, and says which of the entry's cells to try first.
     #[inline(always)]
     pub(crate) fn ordinal(&self, entry: u32, at: usize, tag: Tag) -> u32 {
         match self.cell(entry, at).map(Cell::get) {
@@ -390,24 +396,25 @@ impl RouteTable {
         }
     }
 
-    /// The ordinal in an entry's first cell, with its tag. No slot has the tag of an empty cell.
+    /// The content of an entry's first cell: the tag that identifies a core, and that core's number
+    /// for the series (its ordinal). If the cell is empty, the tag is that of no core.
     #[inline(always)]
     pub(crate) fn first_ordinal(&self, entry: u32) -> (Tag, u32) {
         self.entries[entry as usize].cell.get()
     }
 
-    /// Searches all cells of an entry for `tag`. In an earlier layout, the slot may have had
-    /// another position among the series' replicas.
+    /// Searches all cells of an entry for the series' number on the core that `tag` identifies. In
+    /// an earlier placement, that core may have had another position among the series' replicas.
     #[inline(never)]
     fn ordinal_elsewhere(&self, entry: u32, tag: Tag) -> u32 {
         let mut cells = self.cells_from(entry, 0).map(Cell::get);
         cells.find(|(found, _)| *found == tag).map_or(NONE, |(_, ordinal)| ordinal)
     }
 
-    /// Stores the ordinal that the slot with `tag` has `reported` for an entry. Without a report,
-    /// the series is marked [`REJECTED`], unless the slot has an ordinal for it already. The
-    /// ordinal goes into the slot's own cell, or else into the first cell from `at` on whose tag is
-    /// not `in_use`.
+    /// Stores the ordinal (its own number for the entry's series) that the core identified by `tag`
+    /// has `reported`. Without a report, the series is marked [`REJECTED`], unless that core has an
+    /// ordinal for it already. An entry has one cell for each replica. The ordinal goes into the
+    /// cell with this tag, or else into the first cell from `at` on whose tag is not `in_use`.
     pub(crate) fn set_ordinal(
         &self,
         entry: u32,
@@ -433,9 +440,9 @@ impl RouteTable {
         }
     }
 
-    /// Reserves the job of copying this table, and returns the copy's size: at least `width` cells
-    /// for each entry, and twice the capacity if this table is nearly full. `None` if another core
-    /// has the job, or if the table cannot grow.
+    /// Reserves the job of copying this table, and returns the copy's size: room for at least
+    /// `width` replicas in each entry, and twice the capacity if this table is nearly full. `None`
+    /// if another core has the job, or if the table cannot grow.
     pub(super) fn begin_copy(&self, width: usize) -> Option<CopySize> {
         let places = self.places.len() << usize::from(self.is_nearly_full());
         if places > PLACES_MAX || self.is_being_copied.swap(true, Relaxed) {

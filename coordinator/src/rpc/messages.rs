@@ -514,7 +514,8 @@ impl ReadStatus {
         Self { changes, error, cause }
     }
 
-    /// The changes of a status that another node has sent, or its error.
+    /// Converts the status of a read on another node into that node's counters of changes to old
+    /// samples, which the result cache needs, or into its error.
     pub(crate) fn into_result(self) -> Result<Vec<Change>, ReadError> {
         match self.error {
             None => Ok(self.changes),

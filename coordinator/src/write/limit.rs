@@ -82,9 +82,9 @@ impl TenantWrite {
         Leaders { port: Rc::clone(&self.writer.port), cluster: self.writer.cluster.get().cloned() }
     }
 
-    /// Applies the limits to a batch that has only fingerprints. `None` if the batch must be
-    /// decoded again with labels: a series has no verdict yet, the write has to wait for its rate,
-    /// or exemplars would have to be removed.
+    /// Applies the tenants' limits to a batch that has only hashes of its series' labels. `None` if
+    /// the batch must be decoded again with labels: a series is not yet admitted or rejected, the
+    /// write has to wait for its rate limit, or exemplars would have to be removed.
     pub(super) fn limit_known(&self, batch: &mut WriteBatch) -> Option<()> {
         let table = self.writer.router(self.to.namespace, Side::Storage)?.table();
         let mut runs = Runs::new(&self.writer.shared.tenants, &table, self.begun);
@@ -113,8 +113,8 @@ impl TenantWrite {
             batch.fingerprints.clear();
         }
 
-        // While it waits here, a node that has just started learns the placement, the leaders and
-        // the time.
+        // While it waits here, a node that has just started learns the placement, the cluster's
+        // time, and which node counts each tenant's series.
         if let Some(cluster) = writer.cluster.get()
             && let Err(why) = cluster.wait_for_write_quorum(Side::Storage).await
             && cluster.layout_of(Side::Storage).is_none()
@@ -203,7 +203,8 @@ impl TenantWrite {
         }
     }
 
-    /// Tells the leaders which series still get samples. Does not wait.
+    /// Tells each tenant's leader, the node that counts its series, which series still get samples.
+    /// Does not wait.
     fn renew(&self, runs: &mut Runs<'_>) {
         let senders = runs.tenants.iter_mut().filter(|sender| !sender.renewed.is_empty());
         let reports = senders.map(|sender| {
@@ -220,7 +221,8 @@ impl TenantWrite {
         }
     }
 
-    /// Gets the verdicts on new series. Tenants without a series limit do not wait for them.
+    /// Asks the node that counts each tenant's series whether the new series are admitted. Tenants
+    /// without a series limit do not wait for the answer.
     async fn admit_new(&self, runs: &mut Runs<'_>, shares: &[Share]) {
         let mut unlimited = Vec::new();
         let mut limited = Vec::new();
@@ -249,8 +251,8 @@ impl TenantWrite {
         }
         self.report_later(unlimited);
 
-        // A leader that is still counting the tenant's series waits a while before it answers
-        // `Pending`, so this loop needs no pause of its own.
+        // The node that counts a tenant's series waits a while before it answers `Pending` (still
+        // counting), so this loop needs no pause of its own.
         let mut is_pending = !limited.is_empty();
         while std::mem::take(&mut is_pending) {
             for (at, response) in indexes.iter().zip(self.leaders().report(&limited).await) {
@@ -295,8 +297,9 @@ impl TenantWrite {
         Some(kept)
     }
 
-    /// Counts `added` new entries of rejected series, and clears the namespace's routes if there
-    /// are too many. Rejected series are never stored, so no eviction would free their entries.
+    /// Counts `added` new entries for rejected series in the routing cache, and clears the
+    /// namespace's cache if there are too many. Rejected series are never stored, so no eviction
+    /// would free their entries.
     fn bound_routes(&self, table: &RouteTable, added: usize) {
         let by_memory =
             self.writer.shared.storage.memory.share(budget::Share::RejectedSeries) / REJECTED_BYTES;

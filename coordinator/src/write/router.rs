@@ -70,7 +70,8 @@ pub(super) struct Unresolved {
 }
 
 impl Share {
-    /// The samples of series for which no replica has reported an ordinal.
+    /// The samples of new series: those for which no replica has reported its own number (ordinal)
+    /// yet.
     pub(super) fn new_samples(&self) -> impl Iterator<Item = &Sample> {
         let new = self.unresolved.iter().filter(|one| one.is_new);
         new.map(|one| &self.samples.as_slice()[one.position as usize])
@@ -103,8 +104,9 @@ impl Share {
         rejected
     }
 
-    /// Fills this share with the whole batch, for a slot that is replica number `at` of every
-    /// series. `None` if an ordinal is unknown.
+    /// Fills this share, the samples for one core, with the whole batch. The core must be replica
+    /// number `at` of every series. Each series is named by the core's own number for it (its
+    /// ordinal); `None` if one is unknown.
     #[inline(never)]
     fn take_known(&mut self, table: &RouteTable, batch: &WriteBatch, at: usize) -> Option<()> {
         assert_eq!(batch.fingerprints.len(), batch.samples.len());
@@ -127,7 +129,8 @@ impl Share {
     /// `has_deltas`, equal values conflict too, since they must be added up.
     pub(super) fn has_conflicts(&self, has_deltas: bool) -> bool {
         let samples = self.samples.as_slice();
-        // Fast path: most requests are sorted by time, and within each time by ordinal.
+        // Fast path: most requests are sorted by time, and within each time by the core's number
+        // for the series.
         let place =
             |sample: &Sample| (sample.timestamp, sample.series.to_ordinal().unwrap_or(NONE));
         if samples.is_sorted_by(|a, b| place(a) < place(b)) {
@@ -137,7 +140,8 @@ impl Share {
         let ignores_values = has_deltas || self.samples.histogram_count() > 0;
         let key = |sample: &Sample| (sample.series.to_ordinal(), sample.timestamp);
         let has_conflicts = |samples: &[Sample]| {
-            // Fast path: clients send their series in the order in which they got their ordinals.
+            // Fast path: clients send their series in the order in which the core first saw and
+            // numbered them.
             if samples.is_sorted_by(|a, b| key(a) < key(b)) {
                 return false;
             }
@@ -157,7 +161,7 @@ impl Share {
         has_conflicts(samples)
     }
 
-    /// Whether the share points to labels or native histograms in the batch's buffer.
+    /// Whether these samples point to labels or native histograms in the batch's buffer.
     pub(super) fn needs_buffer(&self) -> bool {
         !self.unresolved.is_empty() || self.samples.histogram_count() > 0
     }
@@ -192,8 +196,9 @@ impl Split {
         touched
     }
 
-    /// After [`Share::reject`] has emptied a slot's share, removes the sets of replicas that
-    /// include the slot from `hashes`, so that the write does not wait for their quorum.
+    /// Call this after [`Share::reject`] has removed all samples for some core. It removes from
+    /// `hashes` the sets of replicas that include such a core, so that the write does not wait for
+    /// their quorum.
     pub(super) fn drop_untouched_groups(&mut self) {
         let is_emptied = |slot: u16| {
             let share = self.shares.get(usize::from(slot));
@@ -220,8 +225,8 @@ impl<'a> Splitter<'a> {
         Self { split, layout, touched: vec![0; layout.group_count().div_ceil(64)] }
     }
 
-    /// The slots that store the series with this `hash`. Also records that the batch writes to
-    /// them.
+    /// The cores, one on each replica, that store the series with this `hash`. Also records that
+    /// the batch writes to that set of replicas.
     #[inline(always)]
     fn route(&mut self, hash: u32) -> Route<'a> {
         let route = self.layout.route(hash);
@@ -235,7 +240,8 @@ impl<'a> Splitter<'a> {
         route
     }
 
-    /// Whether no replica has reported an ordinal for an entry.
+    /// Whether the series of a route table `entry` is new: no replica has reported its own number
+    /// (ordinal) for it.
     #[inline(always)]
     fn is_new(&self, table: &RouteTable, entry: u32, route: Route<'_>) -> bool {
         route.slots().enumerate().all(|(at, slot)| {
@@ -244,9 +250,10 @@ impl<'a> Splitter<'a> {
         })
     }
 
-    /// Adds a sample to the share of each usable replica of its series. A replica that has not
-    /// reported an ordinal gets the sample with its labels, and `labeled` is recorded for it.
-    /// Returns `None` if that is needed but `labeled` is `None`.
+    /// Adds a sample to the samples for each usable replica of its series. A replica gets only its
+    /// own number for the series (the ordinal) if it has reported one. Otherwise it gets the
+    /// labels, and `labeled` is recorded for it. Returns `None` if that is needed but `labeled` is
+    /// `None`.
     #[inline(always)]
     fn distribute(
         &mut self,
@@ -271,7 +278,8 @@ impl<'a> Splitter<'a> {
         Some(())
     }
 
-    /// Distributes a batch by its fingerprints.
+    /// Distributes a batch among the replicas' cores, looking each series up by the hash of its
+    /// labels. `None` if a series is unknown, so that its labels are needed.
     #[inline(never)]
     fn distribute_known(&mut self, table: &RouteTable, batch: &WriteBatch) -> Option<()> {
         let mut entry = NONE;
@@ -283,8 +291,8 @@ impl<'a> Splitter<'a> {
         Some(())
     }
 
-    /// Like [`Self::distribute_known`], for a layout in which all series have the same slots. Each
-    /// of those slots gets the whole batch.
+    /// Like [`Self::distribute_known`], for a placement in which the same cores store all series.
+    /// Each of those cores gets the whole batch.
     fn copy_known(&mut self, table: &RouteTable, batch: &WriteBatch) -> Option<()> {
         let Some((sample, key)) = batch.samples.as_slice().iter().zip(&batch.fingerprints).next()
         else {
@@ -310,7 +318,8 @@ impl<'a> Splitter<'a> {
             return share.take_known(table, batch, 0);
         }
 
-        // Find a series' slot by the tag of its ordinal, which is faster than routing its hash.
+        // The table has each series' number together with a tag that identifies its core. Finding
+        // the core by that tag is faster than computing it from the series' hash.
         let mut slots_by_tag = [0; Tag::BUCKETS];
         for (slot, share) in (0_u16..).zip(shares.iter()) {
             slots_by_tag[share.tag.bucket()] = slot;
@@ -350,14 +359,15 @@ pub(super) struct Router {
 }
 
 impl Router {
-    /// A router that rejects new series over `limits`.
+    /// A router that rejects new series whose labels exceed `limits`.
     pub(super) fn new(
         namespace: NamespaceId,
         layout: Rc<Layout>,
         limits: LabelLimits,
         routes: Arc<Routes>,
     ) -> Self {
-        // Create each state separately: clones would share one epoch.
+        // Create each state separately: clones would share one `epoch`, which tracks a core's
+        // writes in progress.
         let slots = layout.slots.iter().map(|_| SlotState::default()).collect();
         Self { namespace, layout, limits, routes, slots, tagged: Weak::new(), draining: Vec::new() }
     }
@@ -366,7 +376,8 @@ impl Router {
         &self.layout
     }
 
-    /// Switches to another layout. It keeps the ordinals of the cores that are in both.
+    /// Switches to the nodes and cores of another placement. For the cores that are in both, the
+    /// cached series numbers (ordinals) stay valid.
     pub(super) fn adopt(&mut self, layout: &Rc<Layout>) {
         if Rc::ptr_eq(&self.layout, layout) {
             return;
@@ -386,8 +397,10 @@ impl Router {
         }
     }
 
-    /// Forgets the ordinals of `slot`. For a peer's slot, `round` is its new round; local cores
-    /// have theirs in [`Routes::round`]. `slot` is `None` if the core is not in the layout.
+    /// Forgets the ordinals of `slot`, one core of one replica: its own numbers for its series,
+    /// which an eviction invalidates. For a peer's core, `round` is its new count of evictions;
+    /// local cores have theirs in [`Routes::round`]. `slot` is `None` if the core is not in the
+    /// placement.
     ///
     /// Once all returned futures have resolved, no write in progress uses earlier ordinals. That
     /// includes writes from before an earlier call, and writes to slots that have left the layout.
@@ -419,8 +432,9 @@ impl Router {
     /// The current table.
     pub(super) fn table(&mut self) -> Arc<RouteTable> {
         let table = self.routes.table(self.table_id(), self.layout.width);
-        // Look the tags up again for every new table, even a copy. A copy may have lost a tag's
-        // entry, and other cores then add the tag under another number.
+        // Each replica's core has its own table entry, whose number is its tag. Look the tags up
+        // again for every new table, even a copy. A copy may have lost such an entry, and other
+        // cores then add it under another number.
         if !std::ptr::eq(self.tagged.as_ptr(), &*table) {
             self.tagged = Arc::downgrade(&table);
             self.slots.iter_mut().for_each(|state| state.tag = None);
@@ -443,8 +457,9 @@ impl Router {
         })
     }
 
-    /// Finds or adds the table entry that stands for one `round` of a `slot`. It is stored like a
-    /// series, and its number becomes the round's tag.
+    /// Finds or adds the table entry that stands for one core of a replica (`slot`) between two of
+    /// its evictions (`round`). It is stored like a series, and its number becomes the tag that
+    /// marks the series numbers which that core reports in that time.
     fn round_entry(&self, table: &mut Arc<RouteTable>, slot: usize, round: u64) -> Option<u32> {
         let Slot { node, core } = self.layout.slots[slot];
         let member = &self.layout.members[usize::from(node)];
@@ -457,8 +472,9 @@ impl Router {
         table.follow(NONE, key).or_else(|| self.add(table, NONE, key, 0))
     }
 
-    /// The tag of a slot's current round. The cores of a node agree on it, since it is the number
-    /// of that round's entry.
+    /// The tag that identifies one core of a replica (`slot`) until it next evicts series. All
+    /// cores of this node agree on the tag, since it is the number of an entry in their shared
+    /// table.
     fn tag(&mut self, table: &mut Arc<RouteTable>, slot: usize) -> Tag {
         if self.slots[slot].tag.is_none() {
             let Slot { node, core } = self.layout.slots[slot];
@@ -473,9 +489,10 @@ impl Router {
         self.slots[slot].tag.unwrap_or(Tag::UNKNOWN)
     }
 
-    /// Shares the round of a peer's slot with the other local cores, or adopts theirs if this core
-    /// knows none. The round is stored in place of an ordinal, in the entry of the slot's round 0.
-    /// An outdated round is harmless: the slot then rejects the write.
+    /// Shares with the other local cores how often a peer's core (`slot`) has evicted series (its
+    /// round), or takes their value if this core knows none. The round is stored in place of a
+    /// series number, in the table entry for that slot's round 0. An outdated round is harmless:
+    /// the peer then rejects the write.
     fn share_round(&mut self, table: &mut Arc<RouteTable>, slot: usize) {
         let Some(entry) = self.round_entry(table, slot, 0) else { return };
         let tag = Tag::of_entry(entry);
@@ -488,7 +505,8 @@ impl Router {
         }
     }
 
-    /// Starts a split with an empty share for each slot, sized for a batch of `count` samples.
+    /// Starts splitting a batch of `count` samples: allocates an empty list of samples (a share)
+    /// for each core of each replica.
     fn begin(&mut self, table: &mut Arc<RouteTable>, count: usize, usable: Vec<bool>) -> Split {
         let layout = Rc::clone(&self.layout);
         let of_node = count * layout.width / layout.members.len().max(1);
@@ -496,10 +514,11 @@ impl Router {
         let share = |(number, slot): (usize, &Slot)| {
             let node = usize::from(slot.node);
             let mean = of_node / usize::from(layout.members[node].cores);
-            // A share is rarely further from the mean than four times its square root.
+            // A core's number of samples is rarely further from the mean than four times the mean's
+            // square root.
             let room = if usable[node] { count.min(mean + 4 * mean.isqrt() + 1) } else { 0 };
 
-            // Get the tag first, since that may update the slot's round.
+            // Get the tag first, since that may update `round`, the core's count of evictions.
             let tag = self.tag(table, number);
             Share {
                 samples: Samples::with_capacity(room),
@@ -522,8 +541,9 @@ impl Router {
         }
     }
 
-    /// Splits a batch that has fingerprints and no label bytes; `None` if a usable replica has not
-    /// reported the ordinal of one of its series.
+    /// Splits among the replicas' cores a batch that has only hashes of its series' labels. `None`
+    /// if a usable replica has not reported its own number (ordinal) for one of the series, and so
+    /// needs the labels.
     #[inline(never)]
     pub(super) fn split_known(&mut self, batch: &WriteBatch, usable: Vec<bool>) -> Option<Split> {
         debug_assert_eq!(
@@ -556,7 +576,8 @@ impl Router {
         })
     }
 
-    /// Splits a batch that has label bytes. Each share keeps the order of the samples.
+    /// Splits among the replicas' cores a batch that has its series' labels. Each core gets its
+    /// samples in their original order.
     pub(super) fn split(&mut self, batch: &WriteBatch, usable: Vec<bool>) -> Split {
         let mut table = self.table();
         let split = self.begin(&mut table, batch.samples.len(), usable);
@@ -602,11 +623,13 @@ impl Router {
         splitter.split
     }
 
-    /// The entry of each sample of a batch that has label bytes, and the table that has them. New
-    /// series are added; one that is invalid or has no fingerprint gets [`NONE`].
+    /// For a batch that has its series' labels: the route table, and the number of each sample's
+    /// entry in it. New series are added. A series whose labels are invalid, or too long to be
+    /// hashed as a key, gets [`NONE`].
     pub(super) fn entries_of(&mut self, batch: &WriteBatch) -> (Arc<RouteTable>, Vec<u32>) {
         let mut table = self.table();
-        // Add the slots' tags before any series, so that they get low numbers (see `Tag::bucket`).
+        // Add the entries that identify the replicas' cores before any series, so that they get low
+        // numbers (see `Tag::bucket`).
         (0..self.slots.len()).for_each(|slot| _ = self.tag(&mut table, slot));
 
         let mut entries = Vec::with_capacity(batch.samples.len());
@@ -628,8 +651,9 @@ impl Router {
         (table, entries)
     }
 
-    /// Fills `keys` with the fingerprints of the samples from index `first` on. On entry, `keys`
-    /// has those of the preceding samples. Labels that are too long for a fingerprint get `None`.
+    /// Fills `keys` with the fingerprints (hashes of the labels) of the samples from index `first`
+    /// on. On entry, `keys` has those of the preceding samples. Labels that are too long for a
+    /// fingerprint get `None`.
     #[inline(always)]
     fn compute_keys(
         &self,
@@ -671,8 +695,10 @@ impl Router {
         Ok(self.layout.hash_of(canonical))
     }
 
-    /// Records the ordinals that a slot reported in `round`, unless that round, the layout or the
-    /// table's generation has ended since the write was routed.
+    /// Caches the ordinals (its own numbers for series) that one core of a replica, `slot`, has
+    /// reported for a write. `round` is that core's count of evictions. The ordinals are ignored if
+    /// the core has evicted series again, the placement has changed, or the table was cleared since
+    /// the write was routed.
     pub(super) fn learn(
         &mut self,
         layout: &Rc<Layout>,
@@ -684,13 +710,13 @@ impl Router {
             return;
         }
         if round > self.slots[usize::from(slot)].round {
-            // The slot has a newer round, so its request to forget the old ordinals did not reach
-            // this core.
+            // That core has evicted series since, and its request to forget its old series numbers
+            // did not reach this core.
             drop(self.forget(Some(slot), Some(round)));
         }
         let mut table = self.table();
         let tag = self.tag(&mut table, usize::from(slot));
-        // Looking the tag up may have shown a later round.
+        // Looking the tag up may have shown that the core has evicted series again.
         if tag == Tag::UNKNOWN || round < self.slots[usize::from(slot)].round {
             return;
         }
@@ -699,7 +725,7 @@ impl Router {
             unresolved.is_sorted_by(|a, b| a.position < b.position),
             "unresolved samples are in the order of the share"
         );
-        // Both are in the order of the samples.
+        // `unresolved` and `learned` are both in the order of the samples.
         let mut learned = learned.iter().peekable();
         let mut last = None;
         for &Unresolved { position, entry, generation, .. } in unresolved {

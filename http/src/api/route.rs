@@ -251,8 +251,8 @@ impl Api {
         }
     }
 
-    /// Parses a remote read, or another site's fragments. The body is never a form, although curl
-    /// declares it as one.
+    /// Parses a remote read, or another cluster's request to evaluate parts of a query
+    /// (`Fragments`). The body is never a form, although curl declares it as one.
     fn binary_read(
         &self,
         kind: Kind,

@@ -210,7 +210,7 @@ impl BodyReader {
         }
     }
 
-    /// Decodes the samples of a remote write with the fingerprints of their series, without labels.
+    /// Decodes the samples of a remote write with only a hash (fingerprint) of each series' labels.
     /// `None` if this node does not use fingerprints, if the body is unusual, or during the backoff
     /// after a failure. Afterwards call [`Self::note_known`].
     pub fn read_known(&self, call: &WriteCall, body: &[u8]) -> Option<WriteBatch> {
@@ -247,8 +247,8 @@ impl BodyReader {
         None
     }
 
-    /// If the call adds its user's tenant labels and no others, returns what mixes those labels
-    /// into fingerprints. `None` for any other call.
+    /// If the call adds its user's tenant labels and no others, returns a hasher that mixes those
+    /// labels into the hash of each series' labels. `None` for any other call.
     fn relabeled(&self, call: &WriteCall) -> Option<Relabeled<'_>> {
         let map = call.map.as_ref().filter(|_| call.format.has_fingerprints())?;
         call.user.as_deref().filter(|user| map.is_of(user))?;
@@ -384,7 +384,8 @@ impl BodyReader {
         Ok(read)
     }
 
-    /// Decodes a remote write field by field, after the owner of a series found its labels invalid.
+    /// Decodes a remote write field by field and validates its labels, after a faster decoding has
+    /// let invalid labels through.
     pub fn read_strictly(&self, call: &WriteCall, body: &[u8]) -> Result<Body, ApiError> {
         self.remote_write(call, body, Mode::Strict)
     }
@@ -607,7 +608,8 @@ fn hint_at_text_endpoints(mut error: ApiError, format: Format, body: &[u8]) -> A
     error
 }
 
-/// Mixes a user's tenant labels into the fingerprints of a batch without labels.
+/// Mixes a user's tenant labels into the label hashes (fingerprints) of a batch that was decoded
+/// without labels.
 fn relabel(batch: &mut WriteBatch, prints: Relabeled<'_>) {
     let samples = batch.samples.as_mut_slice().iter_mut();
     for (sample, print) in samples.zip(&mut batch.fingerprints) {

@@ -13,8 +13,9 @@ use crate::work::ROW_CELLS;
 use m3_metric::slices;
 
 impl Evaluator {
-    /// Merges the results that all cores sent for `fragment` into the rows of plan node `at`. The
-    /// rows are sorted by labels, unless the query is large and their consumer needs no order.
+    /// Merges the results that all cores sent for `fragment` (a selector with the functions pushed
+    /// down with it) into the series of plan node `at`. The series, or rows, are sorted by labels,
+    /// unless the query is large and their consumer needs no order.
     ///
     /// `renamed` means that the metric name is dropped, so rows that now have equal labels are
     /// merged. With `repeat`, the fragment has one step, whose value is copied to that many steps.

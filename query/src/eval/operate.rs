@@ -39,7 +39,7 @@ impl Operation {
         Self { op: node.op.clone(), grid: node.grid, source_grid, counting: node.counting }
     }
 
-    /// Evaluates any node but a leaf.
+    /// Evaluates any operation of the plan but a selector, whose result comes from the cores.
     pub(super) async fn apply(
         self,
         inputs: Vec<Data>,
@@ -143,7 +143,7 @@ async fn sort_by_labels(mut rows: Vec<Row>, names: &[String], descending: bool) 
     Data::Matrix(rows)
 }
 
-/// One row without labels.
+/// A result of one series without labels.
 fn unlabelled(values: Vec<f64>) -> Data {
     let mut row = Row::new(Labels::default());
     for (step, value) in values.into_iter().enumerate() {
@@ -173,7 +173,7 @@ async fn points(data: Data, grid: Grid, cx: &mut Context) -> Data {
     }
 }
 
-/// A row with the value 1 at the steps where no row has a sample.
+/// A series with the value 1 at the steps where no input series has a sample.
 async fn absent(rows: Vec<Row>, labels: Labels, grid: Grid) -> Data {
     let mut row = Row::new(labels);
     for (step, found) in any_present(rows, grid.count).await.into_iter().enumerate() {
@@ -200,7 +200,7 @@ fn scalar_binary(op: BinaryOp, left: Data, right: Data) -> Data {
     Data::Scalar(pairs.map(|(a, b)| of_scalars(op, a, b)).collect())
 }
 
-/// The rows without their histograms, which have no order.
+/// The series without their histogram samples, which have no order.
 async fn floats(mut rows: Vec<Row>) -> Vec<Row> {
     slices::for_each(&mut rows, Row::keep_floats).await;
     slices::retain(&mut rows, |row| !row.is_empty()).await;

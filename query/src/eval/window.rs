@@ -91,7 +91,8 @@ impl WindowTask {
         };
         self.row = Row { labels, drops_name, ..Row::default() };
 
-        // Inside a subquery, the enclosing windows do the counting.
+        // Inside a subquery, the range function around the subquery counts the samples for the
+        // statistics.
         if matches!(self.counting, Counting::BySteps | Counting::AtOnce) {
             self.count_windows(&mut cx.counts);
         }

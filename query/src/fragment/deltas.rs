@@ -70,7 +70,8 @@ impl FragmentEval {
         matches!(self.fragment.work.series, SeriesWork::Extended(call) if call.edges == wanted)
     }
 
-    /// The fragment's function, if it depends only on how much a counter grows.
+    /// The range function to evaluate, if it depends only on how much a counter grows, as `rate`
+    /// does.
     fn delta_call(&self) -> Option<DeltaCall> {
         let (function, range_ms, edge_ms, lookup) = match self.fragment.work.series {
             SeriesWork::Range {
@@ -114,8 +115,8 @@ impl FragmentEval {
         if doubts.cuts_intervals {
             self.annotations.note_deltas(DeltaNote::Cut, metric, pos);
         }
-        // For deltas, `smoothed` does not interpolate: that would need the point after the window,
-        // and a step must not depend on later points. Tell the user.
+        // For deltas, `smoothed` does not interpolate: that would need the sample after the window,
+        // and a step must not depend on later samples. Tell the user.
         if self.has_edges(Edges::Smoothed) && most > 0 {
             self.annotations.note_deltas(DeltaNote::Samples, metric, pos);
         }

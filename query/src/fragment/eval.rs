@@ -92,8 +92,9 @@ impl FragmentEval {
         self
     }
 
-    /// Adds one series: its labels as a canonical block, and its samples of the fragment's time
-    /// range. More samples than requested do no harm. Each series is pushed once and whole.
+    /// Evaluates one more series, given its encoded, sorted labels and its samples in the
+    /// selector's time range. More samples than requested do no harm. Each series is pushed once
+    /// and whole.
     ///
     /// # Errors
     /// `TooManySamples` when the results outgrow the query's limit, `Execution` when a function's
@@ -240,7 +241,8 @@ impl FragmentEval {
         self.check(window_most as u64)
     }
 
-    /// The row of the paused series, or an empty one that reuses the last one's memory.
+    /// The buffer for a series' results: the partly filled one if its evaluation was paused, or
+    /// else an empty one that reuses the previous series' memory.
     pub(super) fn next_row(&mut self) -> Row {
         if let Some(row) = self.begun.take() {
             return row;
@@ -303,7 +305,8 @@ impl FragmentEval {
         }
     }
 
-    /// Passes the results of a series to the sink. Its largest window had `window_most` samples.
+    /// Adds the results of one series to the output: to the list of series, to the aggregation, or
+    /// to the candidates of `topk` or `bottomk`. Its largest window had `window_most` samples.
     pub(super) fn take_row(&mut self, mut row: Row, window_most: u64) -> Result<(), QueryError> {
         match &mut self.sink {
             Sink::Rows(rows) => {
@@ -448,8 +451,8 @@ impl Sink {
     }
 }
 
-/// The aggregation's grouping, adapted to labels as they are stored: it ignores the labels that the
-/// fragment strips or drops.
+/// The aggregation's grouping, adapted to labels as they are stored: it ignores the labels that are
+/// removed before aggregating, such as the metric name after `rate`.
 pub(super) fn grouping_of(fragment: &Fragment, aggregation: &Aggregation) -> Grouping {
     let strip = fragment.work.strip.iter().map(String::as_str);
     let metadata = METADATA.into_iter().filter(|_| fragment.drops_metadata());

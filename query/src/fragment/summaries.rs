@@ -6,7 +6,8 @@ use crate::error::QueryError;
 use crate::samples::{Floats, Samples};
 
 impl FragmentEval {
-    /// Adds a series that has summaries.
+    /// Evaluates a range function over one series in which precomputed aggregates (summaries)
+    /// replace some runs of samples.
     #[inline(never)]
     pub(super) fn push_summarized(
         &mut self,

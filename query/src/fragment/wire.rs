@@ -76,7 +76,7 @@ impl Wire for Fragment {
 }
 
 impl Partial {
-    /// Frees the result in [`slices`].
+    /// Frees the result, pausing regularly (see [`slices`]).
     pub async fn free(self) {
         match self.body {
             Body::Rows(rows) => slices::drop_all(rows).await,
@@ -85,7 +85,7 @@ impl Partial {
         }
     }
 
-    /// Appends the bytes for another node, in [`slices`].
+    /// Appends the bytes for another node, pausing regularly (see [`slices`]).
     pub async fn encode(&self, out: &mut Vec<u8>) {
         (self.series_fetched, self.samples_fetched).write(out);
         match &self.body {
@@ -115,7 +115,8 @@ impl Partial {
         slices::complete(Self::read(fragment, &mut Reader::new(bytes, memory_max)))
     }
 
-    /// Like [`Self::decode`], within a larger message and in [`slices`].
+    /// Like [`Self::decode`], but reads from within a larger message, and pauses regularly (see
+    /// [`slices`]).
     pub async fn read(fragment: &Fragment, from: &mut Reader<'_>) -> Result<Self, WireError> {
         let (series_fetched, samples_fetched) = Wire::read(from)?;
         let steps = fragment.work.series.steps();

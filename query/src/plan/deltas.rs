@@ -25,9 +25,10 @@ const fn counts_series(op: AggregateOp) -> bool {
 }
 
 impl Plan {
-    /// The annotation for a `fragment` that has used deltas as plain samples. There is none if only
-    /// the existence of the series matters, if they reach the result unchanged (which then shows
-    /// their `__temporality__` label), or if the selector names that label.
+    /// The annotation for selector number `fragment`, which has used deltas as plain samples. There
+    /// is none if only the existence of the series matters, if the series reach the result
+    /// unchanged (which then shows their `__temporality__` label), or if the selector names that
+    /// label.
     pub(crate) fn note_for_deltas(&self, fragment: usize) -> Option<DeltaNote> {
         let is_own = |op: &Op| {
             matches!(op, Op::Leaf { fragment: own, .. } | Op::RawLeaf { fragment: own }

@@ -34,7 +34,8 @@ impl Combined {
         Self { jobs: is_dropped("job"), instances: is_dropped("instance") }
     }
 
-    /// What is combined by an operation that overwrites `label`.
+    /// For an operation that overwrites `label`: whether it may mix series of different jobs, or of
+    /// different instances. It may if the label is `job` or `instance`, respectively.
     #[must_use]
     pub fn setting(label: &str) -> Self {
         Self { jobs: label == "job", instances: label == "instance" }
@@ -46,9 +47,10 @@ impl Combined {
     }
 }
 
-/// What a binary operation combines of its left and of its right operand. The "one" side of a join
-/// is combined over the labels that are not matched on. The "many" side keeps its labels in the
-/// result, except those that `group_left` or `group_right` overwrites.
+/// For the left and the right operand of a binary operation: whether one result may depend on that
+/// operand's series of other jobs or instances. For the "one" side of a join, that holds for the
+/// labels that are not matched on. The "many" side keeps its labels in the result, except those
+/// that `group_left` or `group_right` overwrites.
 fn joined_sides(operation: &Operation) -> [Combined; 2] {
     let none = Combined::default();
     let Some(matching) = &operation.matching else { return [none; 2] };

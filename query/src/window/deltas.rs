@@ -120,8 +120,8 @@ impl DeltaCall {
         walked
     }
 
-    /// The points that count for the step whose window ends at `end_ms`; `None` if the step has no
-    /// result.
+    /// Which delta samples count for the step whose window ends at `end_ms`, and how much time they
+    /// cover. `None` if the step has no result.
     fn cover(&self, timeline: &Timeline, end_ms: i64, doubts: &mut Doubts) -> Option<Cover> {
         let silence_ms = end_ms.saturating_sub(timeline.last_ms(end_ms)?);
         if silence_ms >= self.range_ms.saturating_add(IDLE_MAX.to_ms()) {
@@ -231,7 +231,7 @@ impl DeltaCall {
         Some(Histogram { reset_hint: ResetHint::Gauge, ..result }.into())
     }
 
-    /// Whether `changes` or `resets` counts a point.
+    /// Whether the function, `changes` or `resets`, counts a sample with this `delta`.
     fn counts(&self, delta: f64) -> bool {
         if self.function == RangeFunction::Resets { delta < 0.0 } else { delta != 0.0 }
     }

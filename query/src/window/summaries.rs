@@ -83,8 +83,10 @@ pub(crate) struct Omission {
 pub(crate) struct Omissions(Vec<Omission>);
 
 impl Omissions {
-    /// Merges the floats of `samples` with two stand-in samples for each summary, and returns their
-    /// times and values without stale markers. Records in `self` what the stand-ins omit.
+    /// Merges the floats of `samples` with two stand-in samples for each summary (the precomputed
+    /// aggregate of a run of samples). Returns their times and values without stale markers.
+    /// Records in `self` what the stand-ins omit: the number of samples between them, and counter
+    /// resets.
     pub(crate) fn merge(&mut self, function: F, samples: &Samples<'_>) -> (Vec<i64>, Vec<f64>) {
         let len = samples.values.len() + 2 * samples.summaries.len();
         let mut merged = (Vec::with_capacity(len), Vec::with_capacity(len));
@@ -141,7 +143,8 @@ impl Omissions {
         before.last().map_or(0, |omission| omission.total)
     }
 
-    /// For each summary that contains a counter reset, adds the index of its second stand-in sample
+    /// Each summary (the precomputed aggregate of a run of samples) is represented by two stand-in
+    /// samples. For each summary that contains a counter reset, this adds the index of the second
     /// to `resets`, which stays sorted.
     pub(super) fn add_resets(&self, resets: &mut Vec<usize>) {
         if !self.is_empty() {
@@ -151,8 +154,9 @@ impl Omissions {
         }
     }
 
-    /// What to add to a counter's increase for the resets between the samples `at - 1` and `at`:
-    /// the value before the reset, or the total that a summary has recorded for its resets.
+    /// What to add to a counter's increase for the resets between the samples `at - 1` and `at`.
+    /// That is the value before the reset. If the two samples stand for a summarized run of
+    /// samples, it is the sum of the values before each reset in that run.
     #[inline]
     pub(super) fn lost_before(&self, at: usize, values: &[f64]) -> f64 {
         let omission = self.0.binary_search_by_key(&at, |omission| omission.at);
@@ -160,7 +164,8 @@ impl Omissions {
     }
 }
 
-/// The values of the two samples that stand for a summary.
+/// The values of the two samples that give `function` the same result as the whole run of samples
+/// that `summary` aggregates.
 const fn values(function: F, summary: &Summary) -> [f64; 2] {
     match function {
         F::Sum | F::Avg => [summary.sum.0, summary.sum.1],

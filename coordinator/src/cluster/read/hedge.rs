@@ -52,7 +52,8 @@ pub struct HedgeCounts {
 pub(crate) trait Hedged {
     type Response;
 
-    /// Reads a part.
+    /// Reads one set of shards from the replicas that `part` names. `is_substitute` says that this
+    /// is a hedge, which repeats a slow read on other replicas.
     async fn read_part(
         &self,
         part: ReadPart,
@@ -66,10 +67,12 @@ pub(crate) trait Hedged {
     /// cannot do without them.
     fn substitutes(&self, late: &[ReadPart], slow: &Nodes) -> Option<Vec<ReadPart>>;
 
-    /// Records that substitutes finished before these nodes did, so that later reads avoid them.
+    /// Records that a hedged read on other replicas finished before the `slow` nodes did, so that
+    /// later reads avoid those nodes.
     fn note_slow(&self, slow: &Nodes);
 
-    /// Whether the read is known to be quick, so that a part can be late before any has finished.
+    /// Whether the read is known to be quick. A slow replica can then be hedged without waiting to
+    /// see how long another replica takes.
     fn is_small(&self) -> bool {
         false
     }
@@ -101,8 +104,9 @@ impl Hedges {
         self.counts.get()
     }
 
-    /// Reads all `parts`, and hedges those that are late. After `patience_max`, a part counts as
-    /// late even if no other part has finished.
+    /// Reads all `parts`, each a set of shards with the replicas that serve it. Parts that take far
+    /// longer than the others are hedged: also read from other replicas. After `patience_max`, a
+    /// part is hedged even if no other part has finished.
     pub(crate) async fn gather<H: Hedged>(
         &self,
         read: &H,
@@ -123,8 +127,9 @@ impl Hedges {
         let is_won = match race(late.finish(), second.finish()).await {
             Either::Left(Ok(())) => false,
             Either::Right(Ok(())) => true,
-            // Cancel the remaining parts of the set that failed. A request that is first in a
-            // connection's queue, but is no longer polled, would block all requests behind it.
+            // Either the slow reads or their hedges have failed. Cancel the rest of that group. A
+            // request that is first in a connection's queue, but is no longer polled, would block
+            // all requests behind it.
             Either::Left(Err(why)) => {
                 late.0.clear();
                 second.finish().await.map(|()| true).map_err(|_| why)?
@@ -143,8 +148,9 @@ impl Hedges {
         Ok(first.finished())
     }
 
-    /// Drives the parts in `flight` until some should be hedged, and returns that hedge. `None` if
-    /// all parts have finished, or if no substitutes exist after `patience_max`.
+    /// Drives the running reads in `flight` until some are so slow that they should be repeated on
+    /// other replicas, and returns the plan for that hedge. `None` if all reads have finished, or
+    /// if no other replicas can serve them after `patience_max`.
     async fn watch<H: Hedged>(
         &self,
         read: &H,
@@ -214,7 +220,8 @@ impl Hedges {
         }
     }
 
-    /// How long the other parts may take if one has finished after `took`.
+    /// How long the reads of the other shards may take before they are hedged, if one read has
+    /// finished after `took`.
     fn patience(&self, took: Duration) -> Duration {
         if self.budget.is_spent() {
             return Duration::MAX;
@@ -268,7 +275,7 @@ impl<'a, T> Flight<'a, T> {
         Self(self.0.extract_if(.., |one| one.result.is_none()).collect())
     }
 
-    /// The nodes that serve an unfinished part, and no finished part.
+    /// The nodes that take part in an unfinished read, and in no finished one.
     fn silent_nodes(&self) -> Nodes {
         let nodes = |has_finished: bool| {
             let matching = self.0.iter().filter(|one| one.result.is_some() == has_finished);
@@ -277,8 +284,9 @@ impl<'a, T> Flight<'a, T> {
         &nodes(false) - &nodes(true)
     }
 
-    /// The nodes to avoid in a hedge: those that have finished no part. If there are none, or if no
-    /// part has finished at all, the primaries of the unfinished parts, which do most of the work.
+    /// The nodes to avoid in a hedge: those that have finished none of their reads. If there are no
+    /// such nodes, or if no read has finished at all, it returns the primary of each unfinished
+    /// read, which is the replica that evaluates it and does most of the work.
     fn suspects(&self) -> Nodes {
         let silent = self.silent_nodes();
         let late = self.open_parts();
@@ -288,7 +296,8 @@ impl<'a, T> Flight<'a, T> {
         silent
     }
 
-    /// Waits for one more result. After a failure the flight must not be awaited again.
+    /// Waits until one more of the running reads finishes. After a failure, this must not be called
+    /// again.
     async fn next(&mut self) -> Result<(), ReadError> {
         debug_assert!(self.is_open(), "only a flight with an open part is waited for");
         poll_fn(|context| {
@@ -327,7 +336,8 @@ pub(crate) async fn read_all<T, F: Future<Output = Result<T, ReadError>>>(
     Ok(flight.finished())
 }
 
-/// The primaries and the second replicas of `parts`.
+/// All nodes that `parts` involve: the replicas that evaluate them (`primary`), and those that are
+/// consulted for the quorum (`second`).
 pub(crate) fn nodes_of<'a>(parts: impl IntoIterator<Item = &'a ReadPart>) -> Nodes {
     parts.into_iter().flat_map(|part| part.second.iter().chain([&part.primary])).cloned().collect()
 }

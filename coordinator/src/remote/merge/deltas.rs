@@ -26,9 +26,10 @@ enum Relation {
     Unknown,
 }
 
-/// Adds the deltas of a `later` source to `first`. Returns whether some may have been lost, because
-/// it is unclear whether two sums of one millisecond contain the same points. Only the larger sum
-/// is kept then.
+/// Merges two clusters' versions of a series of deltas: adds those of `later` to `first`. Each
+/// sample is the sum of the OTLP data points of one millisecond. Returns whether some deltas may
+/// have been lost, because it is unclear whether two such sums contain the same data points. Only
+/// the larger sum is kept then.
 pub(super) fn merge(first: &mut DetailedSeries, mut later: DetailedSeries) -> bool {
     let own = live_samples(&first.series);
     let mut is_doubtful = false;
@@ -59,16 +60,16 @@ pub(super) fn merge(first: &mut DetailedSeries, mut later: DetailedSeries) -> bo
     }
     retain(&mut later.series, |ms| copies.binary_search(&ms).is_err());
 
-    // Two equal sums were taken for copies. But if the sites have no export in common, they
-    // probably have no copies, and just counted the same amount.
+    // Two equal sums were taken for copies of each other. But if the two clusters have no OTLP
+    // export in common, they probably have no copies, and just counted the same amount.
     let [own_ns, later_ns] = [&*first, &later].map(|of| of.details.points_ns.as_slice());
     is_doubtful |= has_equal_sums && relate(own_ns, later_ns) == Relation::Distinct;
 
     remove_covered(&mut later, first);
     remove_covered(first, &later);
 
-    // Drop what still collides: a raw point without an interval may have the same time as the end
-    // of the other source's downsampling window.
+    // Drop what still collides: a raw sample without a start time may have the same timestamp as a
+    // downsampled sample of the other source.
     let own = live_samples(&first.series);
     retain(&mut later.series, |ms| own.binary_search_by_key(&ms, |(ms, _)| *ms).is_err());
 
@@ -101,8 +102,8 @@ fn is_close(a: f64, b: f64) -> bool {
     a.to_bits() == b.to_bits() || (a - b).abs() <= a.abs() * 1e-9
 }
 
-/// The nanosecond times of the points that `source` has added up at `ms`. The nanoseconds identify
-/// each point's export.
+/// The nanosecond times of the OTLP data points that `source` has added up into its sample at `ms`.
+/// The nanoseconds identify the export that each data point came from.
 fn exports_at(source: &DetailedSeries, ms: i64) -> &[i64] {
     let all = &source.details.points_ns;
     let before = |ms: i64| all.partition_point(|ns| *ns < Span::from_ms(ms).0);

@@ -46,8 +46,8 @@ impl Positions {
 }
 
 impl Replica {
-    /// Does this core's part of one step of a move, with each core of the source that has series
-    /// belonging to this core.
+    /// Does this core's part of one step of moving shards to this node. It copies from each core of
+    /// the source node that has series belonging to this core.
     pub(in crate::replica) async fn join_step(&self, step: JoinStep) -> Result<(), ReplicaError> {
         let JoinStep { source, incarnation, shards, epoch, attempt, is_files } = step;
         let node = self.cluster.member(&source);
@@ -71,8 +71,9 @@ impl Replica {
         Ok(())
     }
 
-    /// Pulls and syncs the deletions of a source, and what it has stored since `position`. Returns
-    /// the next position.
+    /// Copies from `source` its deletions, and the samples that it has stored since `position` in
+    /// its list of recent writes (its journal), and syncs them to disk. Returns the position for
+    /// the next call.
     async fn pull_since(
         &self,
         source: &PeerCore,
@@ -85,7 +86,8 @@ impl Replica {
         self.add_entries(&mut backlog, entries);
         self.pull_backlog(source, &backlog, Blocks::All).await?;
 
-        // Ask for corrupt blocks after the pull, since its reads may be what finds them.
+        // Ask the source for its corrupt blocks only after copying, since reading them for the copy
+        // may be what finds the corruption.
         if !self
             .call(source, ListBlocks { with_hidden: true, divides_periods: true })
             .await?

@@ -57,8 +57,8 @@ pub trait Protocol {
         RejectedSamples::default()
     }
 
-    /// Called before a batch with fingerprints is stored, with the reason why it needs its labels,
-    /// or `None` if the fingerprints were enough.
+    /// Called before storing a batch that has only hashes of its series' labels. The argument says
+    /// why the labels are needed after all, or is `None` if the hashes were enough.
     fn note_routing(&self, _needs_labels: Option<NeedsLabels>) {}
 
     /// Called with each batch that has labels, just before it is stored.
@@ -100,7 +100,8 @@ impl Ingest<'_> {
         self.request.examination == Examination::Always && has_rules()
     }
 
-    /// Stores a batch with fingerprints. `None` if it has to be stored with its labels.
+    /// Stores a batch that has only hashes of its series' labels (fingerprints). `None` if it has
+    /// to be decoded again and stored with its labels.
     pub async fn store_known<P: Protocol>(
         &self,
         mut batch: WriteBatch,
@@ -204,8 +205,9 @@ impl Ingest<'_> {
         }
     }
 
-    /// Whether the request wants an [`Examination::OfHistory`], and the batch has a sample old
-    /// enough that a retention rule or a tenant's retention may hide it.
+    /// Whether the request wants its hidden samples counted if it has old ones
+    /// ([`Examination::OfHistory`]), and the batch has a sample old enough that a retention rule or
+    /// a tenant's retention may hide it.
     fn is_history(&self, batch: &WriteBatch) -> bool {
         if self.request.examination != Examination::OfHistory {
             return false;
@@ -218,8 +220,8 @@ impl Ingest<'_> {
         })
     }
 
-    /// Routes a batch by its fingerprints. For Influx, text and OTLP it fails if samples overwrite
-    /// each other, since the response must name their series.
+    /// Routes a batch by the hashes of its series' labels. For Influx, text and OTLP it fails if
+    /// samples overwrite each other, since the response must name their series.
     fn route_known(&self, batch: &mut WriteBatch) -> Result<Routed, NeedsLabels> {
         let has_deltas = batch.has_deltas;
         let routed = self.writer.route_known(self.to, batch).ok_or(NeedsLabels::UnknownSeries)?;
@@ -243,7 +245,8 @@ impl Ingest<'_> {
         async { if let Some(task) = task { task.await } else { 0 } }
     }
 
-    /// `None` if the batch has to be written again, with its labels.
+    /// Stores a batch that is already routed. `None` if it has to be written again, with its
+    /// labels.
     #[boxed]
     async fn write_routed(&self, routed: Routed) -> Option<WriteResponse> {
         let begun = time::now();

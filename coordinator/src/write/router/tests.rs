@@ -48,7 +48,7 @@ impl Router {
         Self::new(self.namespace, Rc::clone(&self.layout), self.limits, Arc::clone(&self.routes))
     }
 
-    /// The number of series in the routing table. Each slot has one more entry there, for its tag.
+    /// The number of series in the routing table, without the one entry that identifies each core.
     fn series_count(&mut self) -> usize {
         self.table().len().saturating_sub(self.slots.len())
     }
@@ -58,7 +58,8 @@ fn learn(router: &mut Router, slot: u16, share: &Share, learned: &[LearnedSeries
     router.learn(&Rc::clone(router.layout()), (slot, share.round), &share.unresolved, learned);
 }
 
-/// How many samples in `shares` name their series by ordinal instead of by labels.
+/// How many samples in `shares` name their series by the core's number for it (its ordinal) instead
+/// of by labels.
 fn known(shares: &[Share]) -> usize {
     let samples = shares.iter().flat_map(|share| share.samples.as_slice());
     samples.filter(|sample| sample.series.to_ordinal().is_some()).count()
@@ -96,7 +97,7 @@ fn known_series_reach_their_cores_if_tags_share_a_bucket() {
     let mut router = Router::new(NamespaceId(0), layout, LabelLimits::default(), routes);
     let mut batch = batch(5000, 'a');
 
-    // Each core reports the position in its share as the ordinal.
+    // Each core numbers a series by its position among the samples that the core was sent.
     let labeled = router.split(&batch, vec![true]).shares;
     for (slot, share) in (0..).zip(&labeled) {
         let positions = 0..share.samples.len() as u32;
@@ -135,7 +136,8 @@ impl Cores {
         Self { router: router(count), stores: (0..count).map(store).collect(), whole: 0 }
     }
 
-    /// Writes a request as the coordinator does; returns how many samples were sent by ordinal.
+    /// Writes a request as the coordinator does. Returns how many samples were sent with only the
+    /// core's number for their series, without labels.
     fn write(&mut self, batch: &WriteBatch) -> usize {
         let samples = batch.samples.as_slice().iter();
         let fingerprints =
@@ -268,8 +270,8 @@ fn ordinals_reported_after_a_reset_are_ignored() {
     learn(router, 0, &shares[0], &reported);
     assert_eq!(known(&router.split(&others, vec![true]).shares), 0);
 
-    // The table has the same series again, but the reported ordinals are from before it was
-    // cleared.
+    // The table has the same series again, but the series numbers that the core reported are from
+    // before the table was cleared.
     router.routes.clear(|_| true);
     assert_eq!(known(&router.split(&request, vec![true]).shares), 0);
     learn(router, 0, &shares[0], &reported);
@@ -280,7 +282,7 @@ fn ordinals_reported_after_a_reset_are_ignored() {
 }
 
 /// A core must not free series while an earlier write is in progress, however often it asks the
-/// router to forget their ordinals.
+/// router to forget the core's numbers for them.
 #[test]
 fn whoever_asks_to_forget_waits_for_all_earlier_writes() {
     let mut router = router(2);
@@ -292,8 +294,8 @@ fn whoever_asks_to_forget_waits_for_all_earlier_writes() {
     assert!(router.forget(Some(1), None).is_empty());
 }
 
-/// Cores evict series between writes, which invalidates ordinals. Every sample must still reach its
-/// own series.
+/// Cores evict series between writes, which invalidates the series numbers that the router has
+/// cached. Every sample must still reach its own series.
 #[test]
 fn evicted_series_are_learned_again() {
     let mut random = Random::or_seed("evicted_series_are_learned_again", 5);
@@ -323,7 +325,7 @@ fn evicted_series_are_learned_again() {
             drop(store.end_eviction());
         } else if random.below(3) == 0 {
             store.begin_eviction();
-            // Samples arrive with their old ordinals while the eviction is moving series.
+            // Samples arrive with their series' old numbers while the eviction is moving series.
             store.collect(random.below(100) as u32);
             cores.write(&request);
             cores.stores.iter_mut().for_each(|store| while store.collect(100) {});

@@ -71,7 +71,7 @@ fn histogram(random: &mut Random) -> Histogram {
     }
 }
 
-/// A core's result for a fragment over some random series.
+/// Evaluates `fragment`, the part of a query that one core computes, over some random series.
 fn partial(fragment: &Fragment, random: &mut Random) -> Partial {
     let mut eval = FragmentEval::new(fragment);
     for i in 0..random.below(6) {

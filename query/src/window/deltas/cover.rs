@@ -62,14 +62,15 @@ impl Point {
         self.interval_ms / JITTER_PART
     }
 
-    /// Whether this point's interval begins at the time of `earlier`, give or take jitter.
+    /// Whether the interval that this delta counts events for begins at the time of `earlier`, give
+    /// or take jitter.
     const fn follows(&self, earlier: &Self) -> bool {
         let gap_ms = self.time_ms.saturating_sub(earlier.time_ms);
         self.has_interval() && gap_ms.abs_diff(self.interval_ms) <= self.jitter_ms().unsigned_abs()
     }
 
-    /// Whether `earlier` lies inside this point's interval, which shows that another writer sent
-    /// it.
+    /// Whether `earlier` lies inside the interval that this delta counts events for, which shows
+    /// that another process sent it.
     const fn overlaps(&self, earlier: &Self) -> bool {
         let gap_ms = self.time_ms.saturating_sub(earlier.time_ms);
         self.has_interval() && gap_ms < self.interval_ms - self.jitter_ms()
@@ -79,9 +80,10 @@ impl Point {
         self.interval_ms.abs_diff(other.interval_ms) <= self.jitter_ms().unsigned_abs()
     }
 
-    /// Whether this point's interval spans several exports without events, back to one of the
-    /// `earlier` points. The Collector's spanmetrics connector sends such intervals: after four
-    /// exports without events, the next point of a 60 s schedule has an interval of 300 s.
+    /// Whether this delta's interval spans several scheduled exports without events, back to one of
+    /// the `earlier` deltas. The OpenTelemetry Collector's spanmetrics connector sends such
+    /// intervals: after four exports without events, the next delta of a 60 s schedule has an
+    /// interval of 300 s.
     fn is_stretched(&self, earlier: &[Self]) -> bool {
         // An interval below twice the usual one may just belong to a late export.
         if !self.has_interval() || self.interval_ms + self.jitter_ms() < 2 * USUAL_INTERVAL_MS {
@@ -95,9 +97,9 @@ impl Point {
             || followed.peek().is_some() && !followed.any(|point| self.has_interval_of(point))
     }
 
-    /// Whether this point's interval may be shorter than the time between its writer's exports.
-    /// That happens if the writer flushes early, or if it starts an interval at the first event, as
-    /// the Node.js SDK does. `before` is the previous point.
+    /// Whether this delta's interval may be shorter than the time between its sender's exports.
+    /// That happens if the sender flushes early, or if it starts an interval at the first event, as
+    /// the Node.js SDK does. `before` is the previous delta.
     fn is_irregular(&self, before: &Self) -> bool {
         let gap_ms = self.time_ms.saturating_sub(before.time_ms);
         if !self.has_interval() || self.interval_ms >= USUAL_INTERVAL_MS || gap_ms > PERIOD_MAX_MS {
@@ -133,7 +135,8 @@ pub(super) struct Cover {
 }
 
 impl Cover {
-    /// A cover in which all points count in full, and that lasts for `length_ms` until `end_ms`.
+    /// Counts all the deltas with the indexes `whole` in full, as covering the `length_ms` before
+    /// `end_ms`.
     fn of(whole: Range<usize>, end_ms: i64, length_ms: i64) -> Self {
         let edges = whole.clone();
         let times_ms = end_ms.saturating_sub(length_ms)..end_ms;
@@ -144,12 +147,12 @@ impl Cover {
         self.edges.clone()
     }
 
-    /// The points that count in part.
+    /// The indexes of the deltas at the window's edges, of which only a fraction counts.
     pub(super) fn edges(&self) -> impl Iterator<Item = usize> + use<> {
         (self.edges.start..self.whole.start).chain(self.whole.end..self.edges.end)
     }
 
-    /// The points whose weight is at least one half.
+    /// The indexes of the deltas of which at least half counts for the window.
     pub(super) fn counted(&self, timeline: &Timeline) -> impl Iterator<Item = usize> {
         self.all().filter(|at| self.weight(timeline, *at) >= 0.5)
     }
@@ -164,9 +167,10 @@ impl Cover {
         seconds(inside_ms) / seconds(self.ramp_ms)
     }
 
-    /// For `deriv`: what one event of the point `at` adds to the slope of a least squares line
-    /// through the counter's running totals. There is one total at the start of the cover, and one
-    /// at the end of each interval. Requires a nonzero [`Self::interval_ms`].
+    /// For `deriv`: what one event in the delta with index `at` adds to the slope of a least
+    /// squares line through the counter's running totals. There is one total at the start of the
+    /// covered time, and one at the end of each export interval. Requires a nonzero
+    /// [`Self::interval_ms`].
     pub(super) fn slope_weight(&self, timeline: &Timeline, at: usize) -> f64 {
         let length = seconds(self.length_ms);
         let count = (length / seconds(self.interval_ms)).round().max(1.0);
@@ -177,8 +181,9 @@ impl Cover {
 }
 
 impl Timeline {
-    /// Builds the timeline of the points at `times_ms`. `starts` pairs a point's time with its
-    /// stored start, which encodes its interval; points without a start are not listed.
+    /// Builds the timeline of a series of deltas at `times_ms`: for each, the interval that it
+    /// counts events for. `starts` pairs a delta's time with its stored start timestamp, which
+    /// encodes that interval; deltas without a start are not listed.
     pub(super) fn new(
         times_ms: impl Iterator<Item = i64> + Clone,
         starts: &[(i64, i64)],
@@ -251,9 +256,9 @@ impl Timeline {
         cover
     }
 
-    /// For `irate` and `idelta`: a cover of only the last point in `window`, which lasts from the
-    /// point before it, or for its resolution. `None` if that length is unknown, because the window
-    /// has just one raw point.
+    /// For `irate` and `idelta`: selects only the last delta in `window`, which covers the time
+    /// since the delta before it, or its resolution if it is downsampled. `None` if that length is
+    /// unknown, because the window has just one raw delta.
     pub(super) fn last_of(&self, window: &Cover) -> Option<Cover> {
         let high = window.all().end;
         let (last, length_ms) = match &self.0[window.all()] {
@@ -298,7 +303,8 @@ impl Timeline {
         range_ms / MANY_INTERVALS < interval_ms && !is_multiple
     }
 
-    /// Whether a point that is due by `end_ms` may be missing only because it has yet to arrive.
+    /// Whether a delta that its sender should have exported by `end_ms` may be missing only because
+    /// it has yet to arrive.
     pub(super) fn awaits_point(&self, end_ms: i64, now_ms: i64) -> bool {
         let points = &self.0[..self.until(end_ms)];
         let Some(last) = points.last() else { return false };
@@ -317,15 +323,16 @@ impl Timeline {
         end_ms - due_ms < lateness_max_ms(points) || is_recent(due_ms, last, now_ms)
     }
 
-    /// Whether the series has several writers, one of which exports less often than every
-    /// `range_ms`. The events of the faster writers are then averaged over that longer interval.
+    /// Whether several processes send deltas to the series, one of which exports less often than
+    /// every `range_ms`. The events of the faster ones are then averaged over that longer interval.
     pub(super) fn has_slower_writer(&self, end_ms: i64, range_ms: i64) -> bool {
         let last = self.0[..self.until(end_ms)].last();
         last.is_some_and(|last| last.writers_ms > range_ms)
     }
 
-    /// A cover of as many whole export intervals as fit into the window, but at least one. `None`
-    /// if the last point has no known interval, or if the window begins with downsampled points.
+    /// Selects the deltas of as many whole export intervals as fit into the window, but at least
+    /// one. `None` if the last delta has no known interval, or if the window begins with
+    /// downsampled deltas.
     pub(super) fn intervals(&self, end_ms: i64, range_ms: i64, now_ms: i64) -> Option<Cover> {
         let start_ms = end_ms.saturating_sub(range_ms);
         let high = self.until(end_ms);
@@ -340,10 +347,10 @@ impl Timeline {
         })
     }
 
-    /// The cover for a series with several writers. Its length is a multiple of their longest
-    /// interval, `interval_ms`, so that it has the same number of each writer's points wherever it
-    /// lies. Points fade in and out at its edges, so that jitter cannot move a whole point in or
-    /// out.
+    /// Selects the deltas that count for a window, if several processes send the series. The time
+    /// that they cover is a multiple of the senders' longest export interval, `interval_ms`, so
+    /// that it has the same number of each sender's deltas wherever it lies. The weights of deltas
+    /// rise and fall gradually at its edges, so that jitter cannot move a whole delta in or out.
     fn of_several_writers(&self, end_ms: i64, range_ms: i64, interval_ms: i64) -> Cover {
         let length_ms = (range_ms / interval_ms).max(1) * interval_ms;
         let ramp_ms = (interval_ms / RAMP_PART).max(1);
@@ -355,8 +362,9 @@ impl Timeline {
         Cover { whole, length_ms, interval_ms: 0, edges, times_ms, ramp_ms }
     }
 
-    /// The cover for a series with one writer: the time from its first export in `window` to its
-    /// last, including exports that were omitted for lack of events.
+    /// Selects the deltas that count for `window`, if one process sends the series. They cover the
+    /// time from its first export in the window to its last, including exports that were omitted
+    /// for lack of events.
     fn of_one_writer(&self, window: Range<i64>, now_ms: i64) -> Cover {
         let mut high = self.until(window.end);
         let last = self.0[high - 1];
@@ -366,8 +374,8 @@ impl Timeline {
         let silence_ms = window.end.saturating_sub(last.time_ms);
         let mut to_ms = window.end - silence_ms % interval_ms;
 
-        // Senders that align their timestamps to the interval all add to the same point. While that
-        // point is recent, some of them may not have sent yet, so it is left out.
+        // Senders that align their timestamps to the interval all add to the same sample. While
+        // that sample is recent, some of them may not have sent yet, so it is left out.
         let is_incomplete = to_ms == last.time_ms
             && last.time_ms % last.interval_ms.max(1000) == 0
             && is_recent(last.time_ms, &last, now_ms);
@@ -429,8 +437,8 @@ fn recent(points: &[Point]) -> impl Iterator<Item = &Point> {
     points.iter().rev().take_while(move |point| point.time_ms >= since_ms).take(RECENT_POINTS)
 }
 
-/// How late the export after the last of `points` may be, judging by the recent jitter. Zero for a
-/// writer whose timestamps are whole seconds at equal intervals.
+/// How late the export after the last of the deltas `points` may be, judging by the recent jitter.
+/// Zero for a sender whose timestamps are whole seconds at equal intervals.
 fn lateness_max_ms(points: &[Point]) -> i64 {
     let Some(last) = points.last() else { return 0 };
     let has_jitter = recent(points).any(|point| point.time_ms % 1000 != 0);
@@ -442,9 +450,9 @@ fn lateness_max_ms(points: &[Point]) -> i64 {
     jitter_ms.max((2 * deviation_ms).min(limit_ms))
 }
 
-/// The longest of the recent intervals that lead up to the last of `points` without a gap. It is
-/// the best estimate of the writer's period, since an early flush only shortens an interval. `None`
-/// if there is a gap just before the last point.
+/// The longest of the recent intervals that lead up to the last of the deltas `points` without a
+/// gap. It is the best estimate of the time between the sender's exports, since an early flush only
+/// shortens an interval. `None` if there is a gap just before the last delta.
 fn longest_interval_ms(points: &[Point]) -> Option<i64> {
     let pairs = recent(points).zip(recent(points).skip(1));
     let adjacent = pairs.take_while(|(later, earlier)| later.follows(earlier));
@@ -475,7 +483,8 @@ fn find_periods(points: &mut [Point]) {
     }
 }
 
-/// Sets `writers_ms` of the points at which overlapping intervals show several writers.
+/// Finds where the intervals of deltas overlap, which shows that several processes send the series.
+/// There it sets `writers_ms` to the longest export interval among those senders.
 fn find_writers(points: &mut [Point]) {
     // Each writer's interval and the time until which it is assumed to be active, longest first.
     let mut writers: VecDeque<(i64, i64)> = VecDeque::new();
@@ -493,7 +502,8 @@ fn find_writers(points: &mut [Point]) {
     }
 }
 
-/// Whether a point of the same writer as `like` may still be on its way if its time is `time_ms`.
+/// Whether a delta with the timestamp `time_ms`, from the same sender as `like`, may still be on
+/// its way.
 fn is_recent(time_ms: i64, like: &Point, now_ms: i64) -> bool {
     now_ms.abs_diff(time_ms) < like.interval_ms.min(ARRIVES_WITHIN_MS).unsigned_abs()
 }

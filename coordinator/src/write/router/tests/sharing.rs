@@ -7,8 +7,9 @@ const CORES: u16 = 4;
 const SERIES: usize = 20_000;
 const SERIES_PER_REQUEST: usize = 100;
 
-/// Routes a request with the series from number `first` on. The cores report each series' number as
-/// its ordinal. Returns how many samples were sent by ordinal.
+/// Routes a request with the series from number `first` on. The cores report that same number as
+/// their own id (ordinal) for each series. Returns how many samples were sent with only that id,
+/// without labels.
 fn write(router: &mut Router, first: usize) -> usize {
     let mut request = WriteBatch::default();
     for number in first..first + SERIES_PER_REQUEST {
@@ -113,7 +114,8 @@ fn a_large_table_grows_in_slices_and_keeps_what_is_learned_meanwhile() {
         write(&mut router, requests.next().unwrap());
     }
 
-    // Gives new ordinals to entries that have already been copied to the larger table.
+    // Makes a core report its series numbers again, for entries that have already been copied to
+    // the larger table.
     let count = requests.next().unwrap();
     let write_again = |router: &mut Router| -> usize {
         (0..count).step_by(SERIES_PER_REQUEST).map(|first| write(router, first)).sum()
