@@ -146,7 +146,8 @@ impl Claim {
         Ok(claim)
     }
 
-    /// The stores that contain the claimed objects. The claim is written to each of them.
+    /// The stores (top-level folders of the bucket) that contain the claimed objects. The claim is
+    /// written to each of them.
     #[must_use]
     pub fn stores(&self) -> BTreeSet<RandomId> {
         self.objects.iter().map(|object| object.0.store).collect()
@@ -163,15 +164,15 @@ pub struct StoredClaim {
 }
 
 impl StoredClaim {
-    /// The id of its data directory or backup.
+    /// The id of the data directory or backup that wrote this claim.
     #[must_use]
     pub fn holder(&self) -> &str {
         holder_of(&self.key)
     }
 
     /// Whether this claim is a successor of `other`, so that `other` is obsolete. Claims of two
-    /// clones of a data directory do not replace each other. If this claim has no lineage, because
-    /// an earlier release wrote it, the later claim counts as the successor.
+    /// clones of a data directory do not replace each other. If this claim does not list its node's
+    /// earlier runs, because an older release wrote it, the later claim counts as the successor.
     #[must_use]
     pub fn replaces(&self, other: &Self) -> bool {
         let Some((own, theirs)) = ClaimKey::parse(&self.key).zip(ClaimKey::parse(&other.key))
@@ -189,7 +190,7 @@ impl StoredClaim {
     }
 }
 
-/// The last part of a claim's key, which follows its store and its holder.
+/// The last part, `COUNTER-RUN`, of a claim's key `STORE/claims/HOLDER/COUNTER-RUN`.
 #[must_use]
 pub fn name_of(key: &str) -> &str {
     key.splitn(4, '/').last().unwrap_or_default()
@@ -199,13 +200,15 @@ fn holder_of(key: &str) -> &str {
     key.split('/').nth(2).unwrap_or_default()
 }
 
-/// Whether an operator's `id` stands for the claim `key`: the key, its holder, or its last part.
+/// Whether the `id` that an operator has given names the claim `key`. It may be the whole key, the
+/// id of the data directory or backup that wrote the claim, or the key's last part.
 #[must_use]
 pub fn is_named(key: &str, id: &str) -> bool {
     [key, holder_of(key), name_of(key)].contains(&id)
 }
 
-/// The keys of the claims of a store, each with the time when it was written.
+/// The keys of the claims (lists of needed objects) in the bucket's folder `store`, each with the
+/// time when it was written.
 #[boxed]
 pub async fn list(
     client: &Client,
@@ -217,9 +220,9 @@ pub async fn list(
     Ok(files.map(|one| (format!("{store}/claims/{}", one.name), one.written_ns)).collect())
 }
 
-/// Lists and reads all claims of a store. If a listed claim is gone before it is read, the listing
-/// is repeated, since its successor may not have been listed. So the result includes every object
-/// that was claimed during the whole call.
+/// Lists and reads all claims (lists of needed objects) in the bucket's folder `store`. If a listed
+/// claim is gone before it is read, the listing is repeated, since its successor may not have been
+/// listed. So the result includes every object that was claimed during the whole call.
 #[boxed]
 pub async fn read_all(client: &Client, store: RandomId) -> Result<Vec<StoredClaim>, BucketError> {
     let read = async |(key, written_ns): (String, Option<i64>)| {
@@ -237,7 +240,8 @@ pub async fn read_all(client: &Client, store: RandomId) -> Result<Vec<StoredClai
     Err(BucketError::ClaimsChange)
 }
 
-/// The stores below the prefix of the bucket.
+/// The ids of the stores: the folders directly below the bucket's prefix, one for each cluster or
+/// standalone node.
 #[boxed]
 pub async fn list_stores(client: &Client) -> Result<Vec<RandomId>, BucketError> {
     Ok(client.list_folders().await?.iter().filter_map(|name| name.parse().ok()).collect())

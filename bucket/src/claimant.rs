@@ -54,8 +54,8 @@ pub struct Claimant {
 }
 
 impl Claimant {
-    /// Adds a new run to the directory's record, at the start of the node. Sends no request to the
-    /// bucket.
+    /// At startup, adds this run of the node to the list of runs in the data directory's
+    /// `bucket.json`. Sends no request to the bucket.
     #[boxed]
     pub async fn start(
         store: Rc<ObjectStore>,
@@ -100,7 +100,8 @@ impl Claimant {
         self.record.borrow()
     }
 
-    /// Durably changes the record.
+    /// Applies `change` to the data directory's `bucket.json`, durably, and then to the copy in
+    /// memory.
     pub async fn update(&self, change: impl FnOnce(&mut Record)) -> Result<(), BucketError> {
         let _one = self.writing.acquire(1).await;
         let mut record = self.record().clone();
@@ -110,9 +111,9 @@ impl Claimant {
         Ok(())
     }
 
-    /// Changes waiting times in the record. Losing them only restarts some waits, so a failed write
-    /// is no error. A record file that someone has removed is not written again, so that
-    /// [`Self::renew`] notices the removal.
+    /// Applies `change` to the times in `bucket.json` from which delays are counted. Losing these
+    /// times only restarts some delays, so a failed write is no error. If someone has removed the
+    /// file, it is not written again, so that [`Self::renew`] notices the removal.
     async fn update_times(&self, change: impl FnOnce(&mut Record)) {
         let _one = self.writing.acquire(1).await;
         change(&mut self.record.borrow_mut());
@@ -133,36 +134,40 @@ impl Claimant {
         }
     }
 
-    /// Includes `objects` in all further claims, even without a stub, until [`Self::release`].
+    /// Lists `objects` in all further claims until [`Self::release`], even if no local stub file
+    /// refers to them. That protects them from the bucket's garbage collection.
     pub fn hold(&self, objects: &[ObjectId]) {
         self.pending.borrow_mut().extend(objects);
     }
 
-    /// From now on `objects` are claimed only if they have stubs.
+    /// Undoes [`Self::hold`]: from now on `objects` are protected from the bucket's garbage
+    /// collection only if local stub files refer to them.
     pub fn release(&self, objects: &[ObjectId]) {
         self.pending.borrow_mut().retain(|object| !objects.contains(object));
     }
 
-    /// When the last claim was written; `None` before the first one of this run.
+    /// When the node last wrote its claim (its list of needed objects) to the bucket; `None` if it
+    /// has not since it started.
     #[must_use]
     pub fn renewed_at(&self) -> Option<Monotonic> {
         self.renewed.get().map(|(_, at)| at)
     }
 
-    /// The stores in which this run has a claim now.
+    /// The bucket's folders that currently have a claim (list of needed objects) which the node has
+    /// written since it started.
     #[must_use]
     pub fn stores(&self) -> BTreeSet<RandomId> {
         self.written.borrow().iter().map(|key| key.store).collect()
     }
 
-    /// Whether this run has written the claim.
+    /// Whether the node has written the claim `key` since it started.
     #[must_use]
     pub fn has_written(&self, key: &str) -> bool {
         ClaimKey::parse(key).is_some_and(|key| key.run == self.run)
     }
 
-    /// Whether an earlier run on this data directory wrote the claim `key`. This node will then
-    /// delete the claim.
+    /// Whether the node wrote the claim `key` (a list of needed objects) from this data directory
+    /// before its last restart. If so, the node will delete that claim later.
     #[must_use]
     pub fn has_recorded(&self, key: &str) -> bool {
         let record = self.record();
@@ -171,8 +176,9 @@ impl Claimant {
         earlier.any(|one| one.has(&key))
     }
 
-    /// Writes a claim for what `scan` finds on the disk, and then deletes the claim before.
-    /// `members` are the nodes of the holder's cluster.
+    /// Writes a new claim to the bucket, and then deletes the previous one. The claim lists the
+    /// objects that the files found by `scan` refer to, which protects them from garbage
+    /// collection. `members` are the nodes of this node's cluster.
     pub async fn renew(
         &self,
         members: BTreeSet<String>,
@@ -222,9 +228,9 @@ impl Claimant {
         }
     }
 
-    /// Returns the counter for the next claim, and saves it in the record with the claim's
-    /// `stores`. That must precede writing the claim, since a request that fails may still take
-    /// effect.
+    /// Returns the sequence number for the next claim (list of needed objects), and saves it in
+    /// `bucket.json` with `stores`, the bucket's folders that get the claim. That must precede
+    /// writing the claim, since a request that fails may still take effect.
     async fn next_counter(&self, stores: &BTreeSet<RandomId>) -> u64 {
         let mut record = self.record().clone();
         let run = record.runs.last_mut().expect("this run is recorded");
@@ -241,8 +247,9 @@ impl Claimant {
         counter
     }
 
-    /// Deletes this run's claims with a counter below `counter`. Errors are ignored, since a
-    /// leftover claim only keeps objects for longer.
+    /// Deletes the claims (lists of needed objects) that the node has written since it started and
+    /// whose sequence number is below `counter`. Errors are ignored, since a leftover claim only
+    /// keeps objects in the bucket for longer.
     async fn delete_replaced(&self, counter: u64) {
         let written = self.written.borrow().clone();
         for key in written.iter().filter(|key| key.counter < counter) {
@@ -253,9 +260,9 @@ impl Claimant {
         }
     }
 
-    /// Checks that `claims`, the complete list of a store, includes a claim of this run. Also
-    /// deletes outdated claims of this run, which a delayed request may have written after their
-    /// deletion.
+    /// Checks that `claims`, which are all claims in the bucket's folder `store`, include one that
+    /// the node has written since it started. Also deletes the outdated ones among the node's
+    /// claims, which a delayed request may have written after their deletion.
     #[boxed]
     pub async fn review(&self, store: RandomId, claims: &[StoredClaim]) -> Result<(), BucketError> {
         let own = claims.iter().filter_map(|one| ClaimKey::parse(&one.key));
@@ -271,9 +278,10 @@ impl Claimant {
         Ok(())
     }
 
-    /// Deletes the claims of this directory's earlier runs that were replaced long enough ago,
-    /// measured in total `uptime`, and returns their keys. The caller must have checked that no
-    /// stub is quarantined, since only an old claim may still list the object of such a stub.
+    /// Deletes the claims (lists of needed objects) that the node wrote before its last restart,
+    /// once they have been superseded for long enough, and returns their keys. Time is measured in
+    /// `uptime`, summed over restarts. The caller must have checked that no stub (local index of an
+    /// object) is quarantined, since only an old claim may still list the object of such a stub.
     #[boxed]
     pub async fn delete_earlier_runs(&self, uptime: Duration) -> Result<Vec<String>, BucketError> {
         let timing = &self.store.setup.timing;
@@ -310,9 +318,10 @@ impl Claimant {
         Ok(deleted)
     }
 
-    /// Starts the waiting time before an earlier run's claims are deleted, for each run that has
-    /// none yet. Each run waits separately: if this directory is a clone, the original may still
-    /// need the claim of the run during which the clone was made.
+    /// For each earlier run of the node, records `uptime_ms` as the start of the delay after which
+    /// the run's claims (lists of needed objects) are deleted, unless a start is recorded already.
+    /// Each run has its own delay: if this directory is a clone, the original may still need the
+    /// claim of the run during which the clone was made.
     async fn note_replaced(&self, uptime_ms: u64) {
         // Also reset a time in the future, which occurs if a crash has lost or set back the uptime.
         let lacks_time = |one: &RecordedRun| {

@@ -83,7 +83,8 @@ pub struct RecordedRun {
 }
 
 impl RecordedRun {
-    /// Whether `key` is a claim of this run, and not later than the recorded counter.
+    /// Whether the claim `key` was written during this run of the node, with a sequence number up
+    /// to the recorded one.
     pub(crate) fn has(&self, key: &ClaimKey) -> bool {
         self.run.0 == key.run && key.counter <= self.counter
     }
@@ -117,7 +118,7 @@ impl Record {
         Ok(record)
     }
 
-    /// `None` if no node has run there with a bucket.
+    /// Reads the `bucket.json` of `data_dir`. `None` if no node has run there with a bucket.
     #[boxed]
     pub async fn read(data_dir: &Path) -> Result<Option<Self>, BucketError> {
         let path = data_dir.join(RECORD_FILE);
@@ -151,7 +152,8 @@ async fn subdirectories(dir: &Path) -> io::Result<BTreeSet<String>> {
     Ok(entries.filter(|entry| entry.is_dir).map(|entry| entry.name).collect())
 }
 
-/// Parses the file name of a stub, quarantined or not. `None` for any other file.
+/// Parses the file name of a stub (the local index of an object in the bucket), quarantined or not.
+/// `None` for any other file.
 fn stub_name(file: &str) -> Option<BlockName> {
     BlockName::parse(file).or_else(|| BlockName::parse_corrupt(file)).filter(BlockName::is_stub)
 }
@@ -186,7 +188,8 @@ impl Stubs {
         &self.data_dir
     }
 
-    /// The record of a stub that the node serves.
+    /// The description of an object in the bucket, read from `file`: the object's local stub, which
+    /// must not be quarantined.
     #[boxed]
     pub async fn get(&self, file: NamespaceFile) -> Result<Arc<Stub>, BlockError> {
         self.get_in(&block::directory(&self.data_dir.join(BLOCKS_DIR), file.0), file).await
@@ -201,9 +204,9 @@ impl Stubs {
         Ok(stub)
     }
 
-    /// Finds the stubs in the data directory and in its subdirectory `snapshots`. Directories are
-    /// synced, so a stub that is not found cannot reappear after a crash. The caller must keep
-    /// stubs from being replaced meanwhile.
+    /// Finds the stubs (local indexes of objects in the bucket) in the data directory and in its
+    /// subdirectory `snapshots`. Directories are synced, so a stub that is not found cannot
+    /// reappear after a crash. The caller must keep stubs from being replaced meanwhile.
     ///
     /// The stubs that the cores have `listed` count even if someone has removed their files.
     #[boxed]
@@ -231,9 +234,9 @@ impl Stubs {
         Ok(contents)
     }
 
-    /// The objects of all snapshots in `dir`. A snapshot is renamed when it is finished and before
-    /// it is removed, and then looks empty under its old name. So the scan is repeated until the
-    /// names no longer change.
+    /// The objects in the bucket that the snapshots in `dir` refer to. A snapshot is renamed when
+    /// it is finished and before it is removed, and then looks empty under its old name. So the
+    /// scan is repeated until the names no longer change.
     async fn scan_snapshots(
         &self,
         dir: &Path,
@@ -259,8 +262,8 @@ impl Stubs {
         Err(BucketError::SnapshotsChange)
     }
 
-    /// The objects of the stubs in one snapshot. Missing files are no error, since the snapshot may
-    /// be removed meanwhile.
+    /// The objects in the bucket that the stub files of one snapshot refer to. Missing files are no
+    /// error, since the snapshot may be removed meanwhile.
     async fn scan_snapshot(
         &self,
         snapshot: &Path,
@@ -285,8 +288,9 @@ impl Stubs {
         Ok(objects)
     }
 
-    /// Adds a stub that a core lists but whose file is missing, from the cache. Its object then
-    /// stays claimed, and the stub can be restored from the claim.
+    /// Adds to `contents` a stub (local index of an object) that a core still uses but whose file
+    /// is missing, from the cache. The node's claim then still lists the object, which keeps it in
+    /// the bucket, and the stub can be restored from the claim.
     fn add_missing(&self, (namespace, name): NamespaceFile, contents: &mut Contents) {
         contents.missing.push((namespace, name));
         let known = self.known.borrow();

@@ -52,9 +52,9 @@ pub struct ShardGroup {
 }
 
 impl ShardGroup {
-    /// This node's place in the order in which the replicas may upload a period: 0 uploads at once,
-    /// and 1 only if the first has not. The order rotates by period and shard group, to share the
-    /// work.
+    /// This node's place in the order in which the replicas may upload the blocks of a time range
+    /// (a period): 0 uploads at once, and 1 later, only if 0 has not. The order rotates by period
+    /// and shard group, to share the work.
     fn rank_in(&self, (first_ns, last_ns): Period) -> u32 {
         let number = first_ns.div_euclid(last_ns.saturating_sub(first_ns).saturating_add(1));
         let first_shard = self.shards.iter().next().unwrap_or_default();
@@ -157,8 +157,9 @@ pub struct Planner {
     tried: BTreeSet<u64>,
 }
 
-/// Whether the stub `older` omits all series that were left out when its object was merged into a
-/// newer object as `input`. Only then can the newer object replace it without losing series.
+/// When the object of the stub (local index) `older` was merged into a newer object as `input`,
+/// series that retention rules had freed were left out. Returns whether `older` has freed all of
+/// these series too. Only then can the newer object replace it without losing series.
 fn has_omitted(older: &StubFile, input: &Input) -> bool {
     input.omitted.iter().all(|row| older.stub.omitted.binary_search(row).is_ok())
 }
@@ -169,7 +170,8 @@ impl Planner {
         Self { timing, waiting: BTreeMap::new(), trimmed: BTreeMap::new(), tried: BTreeSet::new() }
     }
 
-    /// Finds the oldest period with work to do now.
+    /// Plans the jobs that move a namespace's files to the bucket, for the oldest period (range of
+    /// consecutive blocks) that has work due now.
     pub fn plan(&mut self, inventory: &Inventory, now: &Situation) -> Plan {
         let namespace = inventory.namespace;
         let names = btree::set(inventory.local.iter().map(|one| one.file.name));
@@ -191,7 +193,8 @@ impl Planner {
         plan
     }
 
-    /// The jobs of a period, planned once more from a later inventory.
+    /// Plans the jobs for the blocks in `range_ns` again, from a more recent `inventory` of the
+    /// namespace's files.
     pub fn jobs_of(
         &mut self,
         inventory: &Inventory,
@@ -202,8 +205,8 @@ impl Planner {
         self.plan_period(&period, now, &mut Plan::default()).unwrap_or_default()
     }
 
-    /// The jobs of a period that are due now. The list is empty if all its work has to wait. `None`
-    /// if the period has no work at all.
+    /// The jobs that are due now to move a period (range of consecutive blocks) to the bucket. The
+    /// list is empty if all its work has to wait. `None` if the period has no work at all.
     fn plan_period(
         &mut self,
         period: &PeriodFiles<'_>,
@@ -298,8 +301,8 @@ impl Planner {
         }
     }
 
-    /// The stubs against which the local file `name` has yet to be trimmed: their objects are
-    /// intact, and may have samples that the file has too.
+    /// The stubs (local indexes of objects in the bucket) whose samples have yet to be removed from
+    /// the local file `name`. Their objects are intact, and may have samples that the file has too.
     fn untrimmed<'a>(
         &self,
         period: &PeriodFiles<'a>,
@@ -319,8 +322,8 @@ impl Planner {
         })
     }
 
-    /// The jobs that remove from local files the samples that objects have too. Files with the same
-    /// shard range and the same stubs share one job.
+    /// The jobs that remove from local files the samples that objects in the bucket have too. Files
+    /// that have the same shard range and overlap the same objects share one job.
     fn trims(&self, period: &PeriodFiles<'_>) -> Vec<Job> {
         let mut jobs: BTreeMap<_, (Vec<FinishedFile>, Vec<FinishedFile>)> = BTreeMap::new();
         for LocalFile { file, .. } in period.local.iter().filter(|one| !one.is_recent) {
@@ -368,8 +371,8 @@ impl Planner {
         self.tried.clear();
     }
 
-    /// Delays the next attempt at a period after a failure, so that it does not hold up other
-    /// periods.
+    /// Delays the next attempt to move the blocks in `range_ns` to the bucket after a failure, so
+    /// that they do not hold up other time ranges.
     pub fn postpone(&mut self, namespace: NamespaceId, range_ns: Period, now: Duration) {
         if let Some(waiting) = self.waiting.get_mut(&(namespace, range_ns)) {
             waiting.retry_at = now + self.timing.retry_after;
@@ -377,16 +380,17 @@ impl Planner {
     }
 }
 
-/// Whether objects exist for all shards that this node serves, within the shard range of the job
-/// `trim`.
+/// Whether the bucket has objects of `period` for all shards that this node serves, within the
+/// shard range of the local files that the job `trim` rewrites.
 fn covers_all(period: &PeriodFiles<'_>, trim: &Job, now: &Situation) -> bool {
     let covered = period.inventory.covered(&period.stubs, trim.part());
     now.groups.iter().all(|group| covered.includes(&group.shards))
 }
 
-/// The cleanup jobs of a period. First, files that a crash has left beside their rewritten versions
-/// are removed. If there are none, stubs are narrowed or removed where newer objects have replaced
-/// their shards.
+/// The cleanup jobs for a period (range of consecutive blocks). First, files that a crash has left
+/// beside their rewritten versions are removed. If there are none, each stub (local index of an
+/// object) stops serving the shards for which a newer object has replaced its own, and is removed
+/// if no shard is left.
 fn replacements(period: &PeriodFiles<'_>) -> Vec<Job> {
     if period.stubs.is_empty() {
         return Vec::new();
@@ -396,8 +400,9 @@ fn replacements(period: &PeriodFiles<'_>) -> Vec<Job> {
     let names: Vec<_> = period.names().copied().collect::<BTreeSet<_>>().into_iter().collect();
     let leftovers = names.windows(2).filter(|pair| pair[1].is_made_of(&pair[0]));
     let is_recent = |name| period.local.iter().any(|one| one.is_recent && one.file.name == name);
-    // Keep an old local file unless all objects are intact. The samples that a trim has removed
-    // from its rewrite may otherwise exist only in an object that is lost or about to be deleted.
+    // Keep an old local file unless all objects are intact. The samples that its rewritten version
+    // omits as already uploaded may otherwise exist only in an object that is lost or about to be
+    // deleted.
     let are_intact = period.stubs.iter().all(|one| one.state == ObjectState::Intact);
     let may_go = |name: &BlockName| !is_recent(*name) && (are_intact || name.is_stub());
     let leftovers = leftovers.map(|pair| pair[0]).filter(may_go);
@@ -416,8 +421,8 @@ fn narrowing(period: &PeriodFiles<'_>, older: &StubFile) -> Option<Job> {
     let replaced =
         inventory.replaced(period.stubs.iter().copied(), object, |input| has_omitted(older, input));
 
-    // When the node adopts more shards of an object, the object gets a second, newer stub. The
-    // older stub gives up the shards of the newer one.
+    // When the node begins to read more shards from an object, the object gets a second, newer stub
+    // (local index file). The older stub gives up the shards of the newer one.
     let same = period.stubs.iter().filter(|one| one.id() == older.id());
     let newer = same.filter(|one| one.name().volume > name.volume);
     let shards = newer.fold(older.shards.and_not(&replaced), |left, one| left.and_not(&one.shards));

@@ -84,7 +84,8 @@ pub struct ClaimStatus {
 }
 
 impl ClaimStatus {
-    /// The state of a claim when the storage's clock shows `now_ns`.
+    /// The state of a claim (a list of needed objects) when the object storage's clock shows
+    /// `now_ns`.
     #[must_use]
     pub fn of(stored: &StoredClaim, now_ns: i64) -> Self {
         let age_ns = stored.written_ns.map_or(0, |written_ns| now_ns.saturating_sub(written_ns));

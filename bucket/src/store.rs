@@ -122,7 +122,7 @@ impl ObjectStore {
         })
     }
 
-    /// A store for a command, which caches nothing.
+    /// Access to the bucket without a disk cache, for a command-line tool.
     #[must_use]
     pub fn uncached(setup: Arc<BucketSetup>) -> Rc<Self> {
         Self::new(setup, Path::new(""), CoreId::FIRST, 1, 0)
@@ -215,7 +215,8 @@ impl ObjectStore {
         Ok(read)
     }
 
-    /// Requests these pieces, which ascend, caches them, and adds them to the `result`.
+    /// Requests the fixed-size pieces of `object` with the ascending numbers `pieces`, caches them,
+    /// and adds them to `result`.
     async fn fetch_pieces(
         &self,
         object: ObjectRef,
@@ -251,8 +252,9 @@ impl ObjectStore {
         try_join_all(SPANS_AT_ONCE, spans.into_iter().map(&fetch)).await.map(drop)
     }
 
-    /// Fetches the `pieces` that the cache lacks, like [`Self::fetch_pieces`]. For pieces that
-    /// another read is already requesting, it waits until that read has cached them.
+    /// Fetches those of the fixed-size `pieces` of `object` that the disk cache lacks, like
+    /// [`Self::fetch_pieces`]. For pieces that another read is already requesting, it waits until
+    /// that read has cached them.
     async fn fetch_uncached(
         &self,
         object: ObjectRef,
@@ -340,7 +342,8 @@ impl ObjectReader for ObjectStore {
     }
 }
 
-/// Joins ascending ranges that are near each other. Returns each span with its number of ranges.
+/// Joins ascending ranges that are near each other. Returns each joined range, with the number of
+/// ranges in it.
 fn join(ranges: impl Iterator<Item = Range<u64>>, bytes_max: u64) -> Vec<(Range<u64>, usize)> {
     let mut spans: Vec<(Range<u64>, usize)> = Vec::new();
     for range in ranges {

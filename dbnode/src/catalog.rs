@@ -87,12 +87,14 @@ impl Catalog {
             .collect();
 
         if let Some(id) = numbers.implicit {
-            // The implicit namespace can exist beside a registered unaggregated namespace, if that
-            // was deleted and then recreated. Both then get the same options.
+            // The implicit namespace, which takes writes while no unaggregated namespace is
+            // registered, can exist beside a registered one that was deleted and then recreated.
+            // Both then get the same options.
             let default = namespaces.iter().filter(|n| n.resolution.is_none()).min_by_key(|n| n.id);
             let options = default.map(|n| n.options);
-            // Otherwise it takes the block size of the deleted namespace. If that namespace is
-            // recreated, a query reads both wherever their blocks overlap, so short blocks help.
+            // Without a registered one, the implicit namespace takes the block size of the deleted
+            // namespace. If that namespace is recreated, a query reads both wherever their blocks
+            // overlap, so short blocks help.
             let deleted = numbers.deleted.iter().rfind(|deleted| !deleted.kind.is_aggregated);
             let block = deleted.map_or(IMPLICIT_BLOCK, |deleted| deleted.kind.block.max(BLOCK_MIN));
             let options = options.unwrap_or(StoreOptions { block, ..IMPLICIT_OPTIONS });
@@ -102,7 +104,7 @@ impl Catalog {
         namespaces.sort_by_key(|n| n.id);
         let mut deleted = Vec::new();
         for DeletionRecord { name, number, kind, inputs, .. } in &numbers.deleted {
-            // Nothing expires while the namespace is hidden.
+            // Nothing expires while a deleted namespace is kept on disk for its grace period.
             let options = StoreOptions { block: kind.block.max(BLOCK_MIN), ..IMPLICIT_OPTIONS };
             deleted.push(unregistered(*number, name, options));
             let name = format!("inputs of {name}");
@@ -112,8 +114,8 @@ impl Catalog {
         Self { namespaces, deleted, numbers_below: numbers.next, ..Self::default() }
     }
 
-    /// Sets the retention of the implicit namespace. Has no effect once an unaggregated namespace
-    /// is registered, since that has its own.
+    /// Sets the retention of the implicit namespace, which exists without any setup. Has no effect
+    /// once an unaggregated namespace is registered, since that has its own.
     #[must_use]
     pub fn with_retention(mut self, retention: Span) -> Self {
         let has_own = self.namespaces.iter().any(|n| n.registered && n.resolution.is_none());
@@ -209,7 +211,9 @@ impl Catalog {
         self.namespaces.iter().find(fits)
     }
 
-    /// The namespaces that each core's store is to have.
+    /// The namespaces that each core must store, with their options. They include deleted
+    /// namespaces that are still on disk, and the hidden one for samples that are kept only for
+    /// downsampling.
     #[must_use]
     pub fn storage(&self) -> Vec<(NamespaceId, StoreOptions)> {
         let config = &self.downsampling;

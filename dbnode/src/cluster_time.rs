@@ -44,7 +44,8 @@ impl ClockReading {
         own_ns.max(after(self.received)).min(after(self.sent))
     }
 
-    /// Whether this node's wall clock, which shows `own_ns`, has jumped since the request.
+    /// Whether this node's wall clock, which shows `own_ns`, has jumped since the request for this
+    /// reading of another node's clock was sent.
     fn is_before_jump(self, own_ns: i64, now: Monotonic) -> bool {
         let expected_ns = self.sent_wall_ns.saturating_add(now.since(self.sent).as_nanos() as i64);
         expected_ns.abs_diff(own_ns) > TOLERANCE.0.unsigned_abs()
@@ -64,7 +65,8 @@ impl PeerClocks {
         self.0.push((node, reading));
     }
 
-    /// The cluster's time at the moment when this node's wall clock shows `own_ns`.
+    /// The cluster's time, which is the median of the nodes' clocks, at the moment when this node's
+    /// wall clock shows `own_ns`.
     #[must_use]
     pub fn time(&self, own_ns: i64, now: impl FnOnce() -> Monotonic) -> ClusterTime {
         if self.0.is_empty() {
@@ -113,28 +115,28 @@ impl ClusterTime {
         self.own_ns.clamp(self.medians_ns[0], self.medians_ns[1])
     }
 
-    /// Whether this node's clock has jumped, and is outvoted only by readings from before the jump.
-    /// The cause may be that the machine was suspended. The estimate is then behind by the length
-    /// of the suspension.
+    /// Whether this node's clock has jumped, and is outvoted only by readings of other nodes'
+    /// clocks from before the jump. The cause may be that the machine was suspended. The estimate
+    /// is then behind by the length of the suspension.
     #[must_use]
     pub const fn is_in_doubt(self) -> bool {
         self.is_in_doubt
     }
 
-    /// The lower median of the clocks, for decisions that must not be made too soon.
+    /// The lower median of the nodes' clocks, for decisions that must not be made too soon.
     #[must_use]
     pub const fn earliest_ns(self) -> i64 {
         self.medians_ns[0]
     }
 
-    /// The upper median of the clocks, for decisions that must not be made too late.
+    /// The upper median of the nodes' clocks, for decisions that must not be made too late.
     #[must_use]
     pub const fn latest_ns(self) -> i64 {
         self.medians_ns[1]
     }
 
-    /// The lower and the upper median, if they are more than a minute apart. The clocks then form
-    /// two groups of equal size, and no majority decides.
+    /// The lower and the upper median of the nodes' clocks, if they are more than a minute apart.
+    /// The clocks then form two groups of equal size, and no majority decides.
     #[must_use]
     pub fn tie_ns(self) -> Option<[i64; 2]> {
         let [low, high] = self.medians_ns;
@@ -192,7 +194,7 @@ mod tests {
         assert!(time(600, &[0, 0]).is_in_doubt());
         assert!(!time(10, &[0, 0]).is_in_doubt() && !time(10, &[600, 600]).is_in_doubt());
 
-        // The others show that the machine was suspended, or that its clock is wrong.
+        // The other nodes' clocks show that the machine was suspended, or that its clock is wrong.
         for others_s in [600, 10] {
             let at = Monotonic(10 * S as u64);
             let old = Monotonic(0);

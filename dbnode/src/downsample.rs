@@ -171,7 +171,8 @@ impl Downsampler {
     }
 
     /// Applies a configuration. If the rules have changed, each series is matched against them at
-    /// its next write, and summaries are not used until the caller calls [`Self::end_review`].
+    /// its next write, and jobs read stored samples instead of the per-window aggregates in memory
+    /// until the caller calls [`Self::end_review`].
     pub fn set(&mut self, config: Arc<Downsampling>, now_ns: i64) {
         if self.config.source.is_some() && self.config.source != config.source {
             // The source namespace was deleted with all its series, so start from scratch.

@@ -101,8 +101,8 @@ impl LateNotes {
         all
     }
 
-    /// Adds a time range within one hour, for the series with `hash`, or with `None` for all
-    /// series. Returns the range of the entry that now includes it.
+    /// Adds a time range of late samples, which lies within one hour, for the series with `hash`,
+    /// or with `None` for all series. Returns the range of the entry that now includes it.
     fn add(&mut self, hash: Option<u32>, range: Instants) -> Instants {
         let hour = self.hours.entry(hour_of(range.0)).or_default();
         let known = match hash.filter(|hash| self.room > 0 || hour.series.contains_key(hash)) {
@@ -153,7 +153,7 @@ impl LateNotes {
         });
     }
 
-    /// The range of each hour's notes.
+    /// For each hour with late samples, the time range that covers them.
     fn ranges(&self) -> impl Iterator<Item = Instants> + '_ {
         let range = |hour: &Hour| hour.series.values().copied().chain(hour.every).reduce(hull);
         self.hours.values().filter_map(range)
@@ -204,7 +204,7 @@ fn cover(spans: &mut Spans, (first_ns, last_ns): Instants, grid_ns: i64) -> bool
 }
 
 impl LateSamples {
-    /// Keeps notes for these targets from now on, and for no others.
+    /// From now on, tracks late samples for the forwarding targets `ids`, and for no others.
     pub(crate) fn set_targets(&mut self, ids: &[TargetId], interval_ns: i64) {
         self.targets.retain(|id, _| ids.contains(id));
         for id in ids {
@@ -213,8 +213,9 @@ impl LateSamples {
         self.interval_ns = Some(interval_ns);
     }
 
-    /// Copies the unsent time spans and backlogs of removed targets, those not in `ids`, to each of
-    /// the targets `heirs`.
+    /// Copies what has yet to be sent to removed forwarding targets, those not in `ids`, to each of
+    /// the targets `heirs`. That is the time spans of late samples, and the backlogs of throttled
+    /// tenants.
     pub(crate) fn pass_on(&mut self, ids: &[TargetId], heirs: &[TargetId]) {
         let gone = self.targets.iter().filter(|(id, _)| !ids.contains(id));
         let spans: Vec<_> = gone.flat_map(|(_, target)| target.recorded.iter()).collect();
@@ -229,15 +230,16 @@ impl LateSamples {
         }
     }
 
-    /// The time before which samples are late; `None` without targets.
+    /// The time before which new samples are late, because forwarding has already passed their
+    /// timestamps; `None` without forwarding targets.
     #[inline]
     pub(crate) fn closed_ns(&self) -> Option<i64> {
         (!self.targets.is_empty()).then_some(self.closed_ns)
     }
 
-    /// Closes the windows that end by `until_ns`, so that further samples for them are late.
-    /// Windows after `now_ns` are always open, since forwarding discards progress that is ahead of
-    /// the clock.
+    /// Closes the forwarding windows (the time ranges that are sent to the targets) that end by
+    /// `until_ns`, so that further samples for them are late. Windows after `now_ns` are always
+    /// open, since forwarding discards progress that is ahead of the clock.
     ///
     /// Setting the clock back reopens windows that may have been sent. If the clock reaches their
     /// end again before a job has replaced the saved progress, they count as sent once more, and
@@ -252,14 +254,15 @@ impl LateSamples {
     }
 
     /// Returns a function from the end of a late time range to the granularity with which the range
-    /// is persisted: [`OLD_NS`] for old ranges, and one window otherwise.
+    /// is persisted: [`OLD_NS`] for ranges older than that, and one forwarding interval otherwise.
     fn grid_ns(&self, now_ns: i64) -> impl Fn(i64) -> i64 + use<> {
         let interval_ns = self.interval_ns.unwrap_or(OLD_NS);
         move |last_ns| if last_ns < now_ns.saturating_sub(OLD_NS) { OLD_NS } else { interval_ns }
     }
 
-    /// Adds the time of a late sample to the spans to persist, before the sample is stored. A job
-    /// learns of the sample only later, by [`Self::note`], once the sample can be read.
+    /// Adds the time of a late sample to the unsent time spans that are saved on disk, before the
+    /// sample is stored. A forwarding job learns of the sample only later, by [`Self::note`], once
+    /// the sample can be read.
     pub(crate) fn expect(&mut self, ts_ns: i64, now_ns: i64) {
         let grid_ns = self.grid_ns(now_ns)(ts_ns);
         for target in self.targets.values_mut() {
@@ -267,7 +270,8 @@ impl LateSamples {
         }
     }
 
-    /// Records a stored late sample of the series with `hash`, so that the next job sends it.
+    /// Records a stored late sample of the series with `hash`, so that the next forwarding job
+    /// sends it.
     pub(crate) fn note(&mut self, hash: u32, ts_ns: i64, now_ns: i64) {
         let grid_ns = self.grid_ns(now_ns)(ts_ns);
         for target in self.targets.values_mut() {
@@ -276,8 +280,8 @@ impl LateSamples {
         }
     }
 
-    /// The time ranges in which the series with `hash` has got late samples since the last job
-    /// began. Only the hours that `within` touches are searched.
+    /// The time ranges in which the series with `hash` has got late samples since the last
+    /// forwarding job for the target `id` began. Only the hours that `within` touches are searched.
     pub(crate) fn new_ranges(
         &self,
         id: TargetId,
@@ -289,8 +293,8 @@ impl LateSamples {
         hours.into_iter().flatten().filter_map(move |(_, hour)| hour.series.get(&hash()?).copied())
     }
 
-    /// Assigns all late samples of a target to the job number `job`, and returns those before
-    /// `end_ns`.
+    /// Assigns all late samples that have yet to be forwarded to the target `id` to the job number
+    /// `job`, and returns those before `end_ns`.
     pub(crate) fn take(&mut self, id: TargetId, job: i64, end_ns: i64) -> Vec<SampleSet> {
         let Some(target) = self.targets.get_mut(&id) else { return Vec::new() };
         let mut new = std::mem::take(&mut target.new);
@@ -302,8 +306,8 @@ impl LateSamples {
         target.taken.sets_before(end_ns).collect()
     }
 
-    /// Forgets the late samples before `end_ns` that the job number `job` has taken and sent. Does
-    /// nothing if another job has taken them since.
+    /// Forgets the late samples before `end_ns` that the forwarding job number `job` has taken and
+    /// sent. Does nothing if another job has taken them since.
     pub(crate) fn drop_sent(&mut self, id: TargetId, job: i64, end_ns: i64, now_ns: i64) {
         let grid_ns = self.grid_ns(now_ns);
         let Some(target) = self.targets.get_mut(&id).filter(|one| one.job == job) else { return };
@@ -316,8 +320,8 @@ impl LateSamples {
         target.recorded = spans;
     }
 
-    /// Loads `spans` from a late-windows file, clipped to the range `within`. The file names no
-    /// series, so the spans are marked late for all series.
+    /// Loads `spans`, the saved time spans that have yet to be forwarded to each target, clipped to
+    /// the range `within`. They name no series, so all series in them will be sent.
     pub(crate) fn restore(&mut self, spans: &[TargetSpan], within: Instants) {
         for (id, (from_ns, to_ns)) in spans {
             if self.interval_ns.is_none() {
@@ -346,7 +350,8 @@ impl LateSamples {
         self.change_backlogs(BacklogRequest { target: id, added, ..BacklogRequest::default() });
     }
 
-    /// Applies `request` to the backlogs of its target. Returns false if the target is unknown.
+    /// Applies `request` to the backlogs of its forwarding target: the unsent time spans of
+    /// throttled tenants. Returns false if the target is unknown.
     pub(crate) fn change_backlogs(&mut self, request: BacklogRequest) -> bool {
         let Some(target) = self.targets.get_mut(&request.target) else { return false };
         let removes = request.is_sent && target.backlogs.spans(1).next().is_some();
@@ -355,7 +360,8 @@ impl LateSamples {
         true
     }
 
-    /// The first span of each tenant that has a backlog.
+    /// For each throttled tenant, the first time span that has yet to be forwarded to the target
+    /// `id`.
     pub(crate) fn backlogs(&self, id: TargetId) -> Vec<TenantSpan> {
         self.targets.get(&id).iter().flat_map(|target| target.backlogs.spans(1)).collect()
     }
@@ -365,12 +371,14 @@ impl LateSamples {
         all.flat_map(|(id, of)| of.backlogs.spans(usize::MAX).map(|span| (*id, span))).collect()
     }
 
-    /// Whether something has to be written to disk before a write is acknowledged.
+    /// Whether the time spans that have yet to be forwarded have changed, and have to be written to
+    /// disk before a write is acknowledged.
     pub(crate) const fn needs_saving(&self) -> bool {
         self.changes != self.saved
     }
 
-    /// The spans to persist, and their version for [`Self::set_saved`].
+    /// The time spans that have yet to be forwarded to each target, which must be saved on disk,
+    /// and their version for [`Self::set_saved`].
     pub(crate) fn to_save(&self) -> (Vec<TargetSpan>, u64) {
         let all = self.targets.iter();
         let spans = all.flat_map(|(id, target)| target.recorded.iter().map(|span| (*id, span)));

@@ -122,7 +122,7 @@ impl Memory {
         self.budget.limit()
     }
 
-    /// The bytes of a share of the limit ([`Share::of`]).
+    /// The size in bytes of the part of the memory limit that is meant for the purpose `share`.
     #[must_use]
     pub fn share(&self, share: Share) -> u64 {
         self.budget.share(share)
@@ -145,30 +145,32 @@ impl Memory {
         self.budget.has_room(bytes) || self.collect() && self.budget.has_room(bytes)
     }
 
-    /// Updates the node's total after a core's estimate of its next flush has changed from `before`
-    /// to `bytes`.
+    /// Updates the node's estimate of the memory for flushes, after one core's estimate for its
+    /// next flush has changed from `before` to `bytes`.
     pub(crate) fn expect_flush(&self, before: u64, bytes: u64) {
         if bytes != before {
             self.flush_bytes.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
         }
     }
 
-    /// Updates the node's total after a core's estimate has changed from `before` to `bytes`. The
-    /// estimate is the additional memory of its flush if its idle series get samples.
+    /// Updates the node's total after one core's estimate has changed from `before` to `bytes`. The
+    /// estimate is the additional memory that the core's next flush takes if its idle series get
+    /// samples.
     pub(crate) fn expect_idle_series(&self, before: u64, bytes: u64) {
         if bytes != before {
             self.idle_flush_bytes.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
         }
     }
 
-    /// Keeps `bytes` free from new series, like the memory for flushes, until the guard is dropped.
-    /// Unlike a reservation, this succeeds even if the bytes are not free yet.
+    /// Keeps new series from using `bytes` of memory, as is done with the memory for flushes, until
+    /// the guard is dropped. Unlike a reservation, this succeeds even if the bytes are not free
+    /// yet.
     pub(crate) fn keep_free(&self, bytes: u64) -> KeptFree<'_> {
         self.expect_flush(0, bytes);
         KeptFree { memory: self, bytes }
     }
 
-    /// The bytes that the next flushes of all cores will take.
+    /// The bytes of memory that the next flushes of all cores will take.
     #[must_use]
     pub fn flush_bytes(&self) -> u64 {
         self.flush_bytes.load(Ordering::Relaxed)
@@ -270,7 +272,7 @@ impl Memory {
     }
 
     /// Delays a request while memory is short and more is about to be freed, at most until `until`.
-    /// Returns whether the limit is still reached.
+    /// Returns whether the memory limit is reached after the wait.
     pub async fn wait(&self, until: Monotonic) -> bool {
         while self.is_short() && self.budget.wait(until).await {}
         self.is_full()
@@ -446,7 +448,8 @@ mod tests {
         assert_eq!(memory.rejected(), (1, 0));
     }
 
-    /// With a large limit, writes resume only with more room than that at which they are delayed.
+    /// With a large memory limit, writes resume after a rejection only with more free memory than
+    /// the amount below which writes are delayed. A write must wait for that larger amount.
     #[test]
     fn a_write_waits_for_the_room_at_which_writes_resume() {
         const GIB: u64 = 1 << 30;

@@ -26,8 +26,9 @@ pub struct PeriodMerges {
 pub(crate) struct MergeTurn<'a>(&'a PeriodMerges);
 
 impl PeriodMerges {
-    /// A node that `has_size_limit` merges nothing before [`Self::set_size_limit`], and one in a
-    /// cluster nothing before [`Self::allow`].
+    /// Creates the limits on merging old blocks into larger files. A node that `has_size_limit`
+    /// merges nothing before [`Self::set_size_limit`], and one in a cluster nothing before
+    /// [`Self::allow`].
     #[must_use]
     pub const fn new(cores: u16, has_size_limit: bool, is_cluster: bool) -> Self {
         Self {
@@ -42,16 +43,17 @@ impl PeriodMerges {
         self.is_allowed.store(is_allowed, Ordering::Relaxed);
     }
 
-    /// Sizes periods for a `retentionSize` of `limit_bytes`. `None` stops merging, for when the
-    /// node has no room for merges within the limit.
+    /// Limits the size of the files that old blocks are merged into, to suit a `retentionSize` of
+    /// `limit_bytes`. `None` stops merging, for when the node has no room for merges within the
+    /// limit.
     pub fn set_size_limit(&self, limit_bytes: Option<u64>) {
         let bytes_max = limit_bytes.map_or(0, |limit_bytes| self.bytes_within(limit_bytes));
         self.bytes_max.store(bytes_max, Ordering::Relaxed);
     }
 
-    /// The disk space that running merges need under a `retentionSize` of `limit_bytes`.
-    /// `block_bytes` is the size of one block on all cores. Zero if even two blocks exceed the size
-    /// limit of a period, since nothing is merged then.
+    /// The disk space that running merges of old blocks need under a `retentionSize` of
+    /// `limit_bytes`. `block_bytes` is the size of one block on all cores. Zero if even two blocks
+    /// exceed the size limit of a merged file, since nothing is merged then.
     #[must_use]
     pub fn room_within(&self, limit_bytes: u64, block_bytes: u64) -> u64 {
         let of_core = self.bytes_within(limit_bytes);
@@ -63,13 +65,14 @@ impl PeriodMerges {
         (limit_bytes / SIZE_LIMIT_PART / u64::from(self.cores)).min(PERIOD_BYTES_MAX)
     }
 
-    /// The most bytes of a period on one core; zero if nothing may be merged now.
+    /// The most bytes of a file that one core merges old blocks into; zero if nothing may be merged
+    /// now.
     pub(crate) fn bytes_max(&self) -> u64 {
         let is_allowed = self.is_allowed.load(Ordering::Relaxed);
         if is_allowed { self.bytes_max.load(Ordering::Relaxed) } else { 0 }
     }
 
-    /// How many cores may merge at the same time.
+    /// How many cores may merge old blocks at the same time.
     pub(crate) const fn running_max(&self) -> u16 {
         self.cores.div_ceil(CORES_PER_MERGE)
     }

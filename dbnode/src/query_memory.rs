@@ -66,13 +66,13 @@ impl QueriesMemory {
         Err(self.memory.reject_large_query(of_one))
     }
 
-    /// Opens the account of a new query.
+    /// Starts tracking the memory of a new query that has no tenant.
     #[must_use]
     pub fn begin(self: &Arc<Self>) -> Arc<QueryMemory> {
         self.begin_for(None)
     }
 
-    /// Opens the account of a new query, which may be that of a tenant.
+    /// Starts tracking the memory of a new query. `owner` is the query's tenant, if it has one.
     #[must_use]
     pub fn begin_for(self: &Arc<Self>, owner: Option<QueryOwner>) -> Arc<QueryMemory> {
         Arc::new(QueryMemory {
@@ -103,7 +103,8 @@ impl QueryMemory {
         self.owner.as_ref()
     }
 
-    /// Adds `more` requests to the bucket, and returns the query's total on all cores.
+    /// Counts `more` requests that the query has sent to object storage, and returns the query's
+    /// total on all cores.
     pub fn add_bucket_requests(&self, more: u64) -> u64 {
         self.bucket_requests.fetch_add(more, Relaxed) + more
     }
@@ -114,13 +115,15 @@ impl QueryMemory {
         Reservation { query: Arc::clone(self), bytes: 0 }
     }
 
-    /// The memory of results that were handed over to the query.
+    /// The memory that [`Reservation::leave`] has transferred to the query as a whole, and that is
+    /// not freed yet.
     #[must_use]
     pub fn left_bytes(&self) -> u64 {
         self.left.load(Relaxed)
     }
 
-    /// Releases the memory of handed-over results that have been dropped.
+    /// Releases `bytes` of the memory that [`Reservation::leave`] has transferred to the query,
+    /// after the results in it were dropped.
     pub fn free_left(&self, bytes: u64) {
         self.left.fetch_sub(bytes, Relaxed);
         self.release(bytes);

@@ -29,7 +29,8 @@ impl From<(i64, i64)> for ReadRange {
 }
 
 impl ReadRange {
-    /// The range that a query fragment needs.
+    /// The range of samples that `fragment` needs: the part of a query that each core evaluates on
+    /// its own series.
     #[must_use]
     pub fn of(fragment: &Fragment) -> Self {
         let selection = &fragment.selection;
@@ -44,9 +45,9 @@ impl ReadRange {
         Self { range_ns: (from_ns, to_ns), resolutions_before, resolutions_after }
     }
 
-    /// The range to read for delta series. A query's range begins 3 hours earlier, since a delta
-    /// series counts as zero for that long after its last point. Ranges of other reads, which have
-    /// no margin, stay as they are.
+    /// The range to read for series with delta temporality. A query's range begins 3 hours earlier,
+    /// since such a series counts as zero for that long after its last sample. Other reads, which
+    /// have no margin before their range, keep the range.
     #[must_use]
     pub const fn for_deltas(mut self) -> Self {
         if self.resolutions_before > 0 {
@@ -65,8 +66,8 @@ impl ReadRange {
         (from_ns.max(Span::from_ms(from_ms).0), to_ns)
     }
 
-    /// Like [`Self::at`], for one of the `sources` of a read, with a wider margin before the range
-    /// if coarser sources are read too.
+    /// Like [`Self::at`], for one of the namespaces that a read uses (`sources`), with a wider
+    /// margin before the range if coarser sources are read too.
     ///
     /// An aggregated sample is used only if its window has no finer sample. So finer samples must
     /// also be read for the coarser windows in the margin. Otherwise the choice between them would
@@ -88,7 +89,8 @@ impl ReadRange {
     }
 }
 
-/// Widens a range to whole milliseconds, since all deltas in a millisecond are read as one sum.
+/// Widens a range to whole milliseconds, since all samples of a series with delta temporality in
+/// one millisecond are read as one sum.
 #[must_use]
 pub fn whole_milliseconds((first_ns, last_ns): (i64, i64)) -> (i64, i64) {
     range_ns(Timestamp(first_ns).to_ms(), Timestamp(last_ns).to_ms())

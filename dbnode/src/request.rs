@@ -238,7 +238,8 @@ pub struct EvaluateFragment {
 }
 
 impl EvaluateFragment {
-    /// The request for another replica's samples, to be merged as [`CoreRequest::second`].
+    /// The request that reads the samples for this evaluation from another replica. They are passed
+    /// as [`CoreRequest::second`], and merged with the evaluating replica's own.
     #[must_use]
     pub fn raw(&self) -> ReadRaw {
         ReadRaw {
@@ -477,7 +478,8 @@ impl ReadSeries {
         self.for_query.map_or_else(|| range_ns(self.start_ms, self.end_ms).into(), |q| q.reach)
     }
 
-    /// The request for another replica's samples, to be merged as [`CoreRequest::second`].
+    /// The request that reads the same series from another replica. Its samples are passed as
+    /// [`CoreRequest::second`], and merged with the reading replica's own.
     #[must_use]
     pub fn raw(&self) -> ReadRaw {
         ReadRaw {

@@ -100,7 +100,8 @@ impl TenantRetentions {
         self.overrides.get(tenant).unwrap_or(&self.default).map(Span)
     }
 
-    /// The class of series that have this value of the tenant label, and that no rule matches.
+    /// What decides the retention of series that have this value of the tenant label, and that no
+    /// rule matches: their tenant's retention if it has one, or else the namespace's.
     fn class_of<'a>(&self, value: &'a str) -> Class<'a> {
         let tenant = if value.is_empty() { ANONYMOUS } else { value };
         self.of(tenant).map_or(Class::Namespace, |keep| Class::Tenant(tenant, keep))
@@ -117,7 +118,8 @@ impl Policy {
         *self == Self::default()
     }
 
-    /// The class of the series with these canonical labels.
+    /// What decides the retention of the series with these encoded labels: the first matching rule,
+    /// or else its tenant, or else the namespace.
     #[must_use]
     pub fn class_of<'a>(&self, labels: &'a [u8]) -> Class<'a> {
         match self.rules.iter().position(|rule| rule.matches(labels)) {
@@ -186,8 +188,9 @@ impl Retentions {
         self.spans.first().copied().unwrap_or(self.base)
     }
 
-    /// The classes that the series of `tenant` may have: each rule that can match them, and the
-    /// tenant's own class. `label` is the name of the tenant label.
+    /// Everything that may decide the retention of a series of `tenant`: each rule that can match
+    /// such a series, and the tenant's or else the namespace's retention. `label` is the name of
+    /// the tenant label.
     pub fn classes_of<'a>(
         &'a self,
         label: &'a str,
@@ -211,7 +214,8 @@ impl Retentions {
         rules.map(|(index, _)| Class::Rule(index)).chain([own])
     }
 
-    /// The shortest retention of these classes.
+    /// The shortest retention among `classes`, each of which stands for a rule, a tenant or the
+    /// namespace.
     pub fn shortest_of<'a>(&self, classes: impl Iterator<Item = Class<'a>>) -> Span {
         let keep = |class| match class {
             Class::Rule(index) => self.policy.rules[index].keep,
@@ -226,7 +230,8 @@ impl Retentions {
         self.spans.last().copied().unwrap_or(self.base)
     }
 
-    /// The aggregated namespaces that the series of a class are downsampled to.
+    /// The aggregated namespaces that the retention rule `class` downsamples to. Empty if `class`
+    /// is not a rule.
     #[must_use]
     pub fn targets_of(&self, class: Class<'_>) -> &[Target] {
         match class {
@@ -235,18 +240,19 @@ impl Retentions {
         }
     }
 
-    /// The targets of all rules; some may repeat.
+    /// The aggregated namespaces that the retention rules downsample to; some may repeat.
     pub fn targets(&self) -> impl Iterator<Item = &Target> {
         self.targets.iter().flatten()
     }
 
-    /// Whether any rule has a target.
+    /// Whether any retention rule downsamples to an existing aggregated namespace.
     #[must_use]
     pub fn downsamples(&self) -> bool {
         self.targets().next().is_some()
     }
 
-    /// A warning for each storage policy of a `then` that no namespace has.
+    /// A warning for each storage policy that a retention rule downsamples to (its `then` setting),
+    /// but that no namespace has.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         let named = self.policy.rules.iter().flat_map(|rule| &rule.then);

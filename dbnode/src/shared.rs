@@ -60,7 +60,7 @@ impl CoreCounters {
         self.0[core.index()].0.store(value, Ordering::Release);
     }
 
-    /// In the order of the cores.
+    /// The value of each core's counter, in the order of the cores.
     pub fn all(&self) -> impl Iterator<Item = u64> {
         self.0.iter().map(|counter| counter.0.load(Ordering::Acquire))
     }

@@ -207,7 +207,7 @@ impl DbNode {
         &self.state.shared.data_dir
     }
 
-    /// What all cores of the node share.
+    /// The storage state and limits that all cores of the node share.
     #[must_use]
     pub fn shared(&self) -> &Shared {
         &self.state.shared
@@ -267,7 +267,7 @@ impl DbNode {
 
     /// Frees the memory of evicted series, once the running queries have ended. An eviction
     /// renumbers the remaining series, so call this only after all cores have forgotten the old
-    /// ordinals.
+    /// series numbers.
     #[boxed]
     pub async fn end_eviction(&self, namespace: NamespaceId) {
         if let Some(queries) = self.state.with(namespace, |store| store.volumes_mut().queries()) {
@@ -288,8 +288,8 @@ impl DbNode {
         self.state.store.borrow_mut().become_replica();
     }
 
-    /// Replaces the catalog. Never waits or fails: stored data is not touched, whatever the new
-    /// namespace options are.
+    /// Replaces the catalog: the namespaces, rules and limits that this core uses. Never waits or
+    /// fails: stored data is not touched, whatever the new namespace options are.
     pub fn set_catalog(&self, catalog: Arc<Catalog>) {
         catalog.apply(&mut self.state.store.borrow_mut());
         let downsampling = Arc::clone(&catalog.downsampling);
@@ -407,8 +407,8 @@ impl DbNode {
         }
     }
 
-    /// An upper bound on the bytes that `part` adds to the commit log. Label lengths are looked up
-    /// only if the log has not already reserved space for the worst case.
+    /// An upper bound on the bytes that the samples `part` of a write add to the commit log. Label
+    /// lengths are looked up only if the log has not already reserved space for the worst case.
     fn log_bytes_max(&self, namespace: NamespaceId, part: SampleRange<'_>, buffer: &[u8]) -> u64 {
         let store = self.state.store.borrow();
         let Some(store) = store.namespace(namespace) else { return 0 };
@@ -473,8 +473,8 @@ impl DbNode {
             abort_on_panic_future(pin!(self.state.log.room(bytes_max))).await?;
 
             // A panic here leaves series inconsistent, so the node exits once the core that holds
-            // the request body has quarantined it (`quarantine.rs`). Until then neither the store
-            // nor the pending payload is used.
+            // the request body has saved it for inspection (`quarantine.rs`). Until then neither
+            // the store nor the commit log's write buffer is used.
             match panics::catch_before_abort(|| self.write_part(to, part, buffer)) {
                 Ok(Some(written)) => response.add(written, done),
                 Ok(None) => return Err(WriteError::deleted()),
@@ -522,7 +522,8 @@ impl DbNode {
         self.flusher.admit_series(to.namespace, (&samples.as_slice()[part], buffer), until).await
     }
 
-    /// Stores one chunk and feeds the downsampler. Returns `None` if the namespace was deleted.
+    /// Stores some samples of a write, and passes them on to the downsampler. Returns `None` if the
+    /// namespace was deleted.
     fn write_part(
         &self,
         to: Destination,
@@ -576,9 +577,10 @@ impl DbNode {
         Some(written)
     }
 
-    /// Whether `part` has a sample without a stamp that is old enough to collide with a sample that
-    /// exists only in a block file. Writes are compared with memory only, so the coordinator has to
-    /// send such a sample again with a stamp, to be sure that it wins.
+    /// Whether `part` has a sample that has no stamp (a write time that resolves conflicts), and is
+    /// old enough to collide with a sample that exists only in a block file. Writes are compared
+    /// with memory only, so the coordinator has to send such a sample again with a stamp, to be
+    /// sure that it wins.
     fn may_lose_to_files(&self, part: SampleRange<'_>, now_ns: i64) -> bool {
         let age = time::now().since(self.flusher.in_memory_since());
         let until_ns = now_ns.saturating_sub(age.as_nanos() as i64);
@@ -638,8 +640,8 @@ impl DbNode {
         self.acknowledged(&mut response).await;
 
         if let Some(panicked) = response.panicked.clone() {
-            // The sender's core exits the process after quarantining the body. This is the fallback
-            // in case that core is gone.
+            // The sender's core exits the process after saving the request body for inspection.
+            // This is the fallback in case that core is gone.
             m3_io::spawn(async move {
                 time::sleep(END_WITHIN).await;
                 panic!("storing a request panicked: {}", panicked.text);
@@ -650,7 +652,7 @@ impl DbNode {
 }
 
 impl WriteResponse {
-    /// Adds the outcome of the chunk that starts at position `begin`.
+    /// Adds the outcome of storing one part of a write, whose first sample has the index `begin`.
     fn add(&mut self, part: StoreOutcome, begin: usize) {
         let begin = u32::try_from(begin).expect("samples of a request are bounded");
         self.counts += part.counts;

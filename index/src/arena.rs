@@ -51,7 +51,7 @@ impl Arena {
         std::str::from_utf8(self.bytes(text)).expect("a canonical block is UTF-8")
     }
 
-    /// The bytes of all texts.
+    /// The total length of all stored label names and values.
     pub(crate) const fn text_bytes(&self) -> u64 {
         self.text_bytes
     }

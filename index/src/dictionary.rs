@@ -78,7 +78,7 @@ impl Default for Dictionary {
 }
 
 impl Dictionary {
-    /// Adds the next series to the lists of its labels.
+    /// Adds the next series to the postings lists of its labels, which are encoded in `canonical`.
     pub(crate) fn insert(&mut self, tails: &mut Tails, canonical: &[u8]) {
         let ordinal = tails.ordinals().end;
         let mut previous = std::mem::take(&mut self.last_labels);
@@ -181,7 +181,8 @@ impl Dictionary {
         self.arena.str(text)
     }
 
-    /// The part of the table for a pair, and its hash.
+    /// The index of the hash table that holds the pair of label `name` and `value`, and the pair's
+    /// hash.
     #[inline]
     #[allow(clippy::cast_possible_truncation, reason = "the low half and the top byte are meant")]
     fn hash(&self, name: u32, value: &[u8]) -> (usize, u32) {
@@ -192,7 +193,8 @@ impl Dictionary {
         ((hash >> 56) as usize % TABLE_PARTS, hash as u32)
     }
 
-    /// The counts that a label table of all `series` would have, to estimate its memory.
+    /// The numbers of labels, names and values in a block file's index of all `series`, to estimate
+    /// the memory for building that index.
     pub(crate) fn table_size(&self, series: u64) -> TableSize {
         TableSize {
             rows: series,

@@ -61,7 +61,7 @@ impl Index {
         Self::default()
     }
 
-    /// An empty index whose first series will have the ordinal `first`.
+    /// An empty index whose first series will have the number `first`.
     ///
     /// # Panics
     /// If `first` is not a multiple of 65,536. That alignment keeps the bitmaps of series as
@@ -72,7 +72,8 @@ impl Index {
         Self { tails: Tails::starting_at(first.0), ..Self::default() }
     }
 
-    /// Adds a series. Ordinals come densely from the index's first one, each once.
+    /// Adds a series. Series are numbered consecutively, so `ordinal` must be the next unused
+    /// number.
     ///
     /// # Panics
     /// If `ordinal` does not follow the last one, or `canonical_labels` is not a canonical block
@@ -88,12 +89,13 @@ impl Index {
         self.ordinals().len() as u64
     }
 
-    /// The ordinals of all series.
+    /// The range of the numbers of all series.
     const fn ordinals(&self) -> Range<u32> {
         self.tails.ordinals()
     }
 
-    /// About the most memory that a [`TableBuilder`] takes for all series.
+    /// About the most memory that a [`TableBuilder`] takes to build a block file's index of all
+    /// these series.
     #[must_use]
     pub fn table_building_bytes(&self) -> u64 {
         self.dictionary.table_size(self.series_count()).building_bytes()

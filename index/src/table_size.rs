@@ -33,7 +33,8 @@ pub(crate) struct TableSize {
 }
 
 impl TableSize {
-    /// The peak memory of a builder, from its first row until the table is finished.
+    /// The peak memory of building a block file's label index, from the first series until the
+    /// index is finished.
     pub(crate) const fn building_bytes(self) -> u64 {
         self.text_bytes
             + self.values * COLLECTED_VALUE_BYTES
@@ -42,7 +43,8 @@ impl TableSize {
             + self.finishing_bytes()
     }
 
-    /// The additional memory that a builder takes after its last row, to finish the table.
+    /// The additional memory that building a block file's label index takes after the last series,
+    /// to finish the index.
     pub(crate) const fn finishing_bytes(self) -> u64 {
         self.text_bytes
             + self.values * FINISHED_VALUE_BYTES

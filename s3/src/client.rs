@@ -105,7 +105,7 @@ impl Client {
         &self.bucket
     }
 
-    /// The requests since the start.
+    /// The counts of this client's requests since it was created.
     #[must_use]
     pub fn stats(&self) -> RequestStats {
         *self.stats.borrow()

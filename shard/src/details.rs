@@ -73,7 +73,7 @@ impl DetailRuns {
         self.last.is_empty()
     }
 
-    /// Whether any sample was a delta.
+    /// Whether any sample had delta temporality, and so an interval in place of a start time.
     #[must_use]
     pub const fn has_intervals(&self) -> bool {
         self.has_intervals
@@ -89,14 +89,16 @@ impl DetailRuns {
         self.push(series, DetailRun { first_ns: ts_ns, last_ns: ts_ns, details });
     }
 
-    /// Whether a sample at `ts_ns` comes after the last run of `series`.
+    /// Whether a sample at `ts_ns` comes after the last time range for which `series` has a start
+    /// time recorded.
     #[inline]
     #[must_use]
     pub fn is_next(&self, series: u32, ts_ns: i64) -> bool {
         self.last_run(series).is_none_or(|last| last.last_ns < ts_ns)
     }
 
-    /// The details of the sample at `ts_ns`: those of the last run that covers it.
+    /// The start time (in [`Details`]) of the sample of `series` at `ts_ns`, from the last recorded
+    /// time range that covers the sample.
     #[must_use]
     pub fn find(&self, series: u32, ts_ns: i64) -> Option<Details> {
         let covers = |run: &DetailRun| (run.first_ns..=run.last_ns).contains(&ts_ns);
@@ -130,13 +132,14 @@ impl DetailRuns {
         }
     }
 
-    /// The runs of `series`, in the order in which they were written.
+    /// The time ranges of `series` whose samples share a start time, in the order in which they
+    /// were written.
     pub fn of(&self, series: u32) -> impl Iterator<Item = DetailRun> + '_ {
         let earlier = self.earlier.get(&series).into_iter().flatten().copied();
         earlier.chain(self.last_run(series))
     }
 
-    /// Drops the runs of `series` and returns their size in bytes.
+    /// Drops the recorded start times of `series` and returns their size in bytes.
     pub fn remove(&mut self, series: u32) -> u64 {
         let before = self.memory_bytes();
         self.earlier_runs -= self.earlier.remove(&series).map_or(0, |runs| runs.len());
@@ -155,7 +158,7 @@ impl DetailRuns {
         *self = Self::default();
     }
 
-    /// Moves the runs of `series` to the series `to`, which has none.
+    /// Moves the recorded start times of `series` to the series `to`, which has none.
     pub fn rename(&mut self, series: u32, to: u32) {
         if self.is_empty() {
             return;
@@ -165,7 +168,8 @@ impl DetailRuns {
         runs.into_iter().for_each(|run| self.push(to, run));
     }
 
-    /// Drops runs that end before `limit_ns`, except the last of each series.
+    /// Drops the start times of time ranges that end before `limit_ns`, except the last range of
+    /// each series.
     pub fn expire(&mut self, limit_ns: i64) {
         self.earlier_runs = 0;
         self.earlier.retain(|_, runs| {
@@ -176,11 +180,13 @@ impl DetailRuns {
     }
 }
 
-/// Fills `all` with the details of each sample in `times_ns`, which ascend. A sample gets the
-/// details of the last of `runs` that covers it, or none.
+/// Fills `all` with the details (the start time) of each sample in `times_ns`, which ascend. Each
+/// of `runs` is a time range with its details. A sample gets those of the last run that covers it,
+/// or none.
 ///
-/// If several writers send deltas for one series, their runs may overlap. Then the run with the
-/// longest interval wins, whatever the order of arrival, because rates need that interval.
+/// If several writers send samples with delta temporality for one series, their runs may overlap.
+/// Then the run with the longest interval wins, whatever the order of arrival, because rates need
+/// that interval.
 pub fn assign(runs: &[DetailRun], times_ns: &[i64], all: &mut Vec<Details>) {
     all.clear();
     all.resize(times_ns.len(), Details::NONE);
@@ -218,7 +224,7 @@ fn undecided(next: &mut [usize], mut at: usize) -> usize {
 }
 
 /// Calls `each` for every run of consecutive samples with the same start time. Samples without a
-/// start time are skipped, and stamps are left out.
+/// start time are skipped, and the samples' write times (`stamp_ms`) are left out.
 pub fn runs_of(times_ns: &[i64], all: &[Details], mut each: impl FnMut(DetailRun)) {
     let mut at = 0;
     for same in all.chunk_by(|a, b| a.start_ms == b.start_ms) {

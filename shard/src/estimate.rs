@@ -212,8 +212,8 @@ impl SizeEstimate {
         block
     }
 
-    /// The entry for the series and block with this `hash`, or `None` if that is not in the kept
-    /// subset. Halves the subset first if it is too large.
+    /// The entry for the series and block with this `hash`, or `None` if that is not in the random
+    /// subset whose samples are kept for the estimate. Halves the subset first if it is too large.
     fn kept(&mut self, hash: u32) -> Option<&mut Kept> {
         while self.weight > KEPT_MAX {
             self.hash_max /= 2;
@@ -295,7 +295,8 @@ impl SizeEstimate {
         })
     }
 
-    /// Whether the samples so far fit.
+    /// Whether the samples of the import so far fit into `retentionSize`: entirely, only by
+    /// displacing a few of the oldest stored samples, or not at all.
     pub fn fit(&mut self) -> Fit {
         let Room { limit_bytes, free_bytes, deleted_first_before_ms, .. } = self.room;
         let lacking_bytes = self.bytes().saturating_sub(free_bytes);
@@ -308,7 +309,7 @@ impl SizeEstimate {
         }
     }
 
-    /// Tells a user that the samples so far do not fit.
+    /// Tells a user that the samples of the import so far do not fit into `retentionSize`.
     pub fn describe(&mut self) -> String {
         let [needed, free, limit] = [self.bytes(), self.room.free_bytes, self.room.limit_bytes]
             .map(|bytes| bytes as f64 / f64::from(1 << 20));

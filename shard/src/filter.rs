@@ -43,7 +43,7 @@ impl Key {
         Self(FixedState::default().hash_one(metric))
     }
 
-    /// The word of a level that has the bits of the key.
+    /// The word that has this key's bits in `level`, one of the bit arrays of the Bloom filter.
     fn word(self, level: &[AtomicU64]) -> &AtomicU64 {
         &level[(self.0 >> 32) as usize & (level.len() - 1)]
     }
@@ -68,8 +68,9 @@ impl MetricHasher {
 pub struct RequiredKeys(Vec<Vec<Key>>);
 
 impl RequiredKeys {
-    /// The keys for `matchers`. `None` if they do not restrict the metric name to a list of literal
-    /// values, so that the filter cannot be used.
+    /// The Bloom filter keys (hashes of a metric name with one label) that a core must have for
+    /// `matchers` to match. `None` if the matchers do not restrict the metric name to a list of
+    /// literal values, so that the filter cannot be used.
     #[must_use]
     pub fn of<'a>(matchers: &'a [Matcher]) -> Option<Self> {
         let literals = |one: &'a Matcher| Some((&one.name, m3_index::required_values(one)?));
@@ -161,18 +162,19 @@ impl SeriesFilter {
             .is_some_and(|words| key.word(words).load(Ordering::Acquire) & key.bits() == key.bits())
     }
 
-    /// Whether the series of all samples from `from_ns` on have been added.
+    /// Whether the series of all samples from `from_ns` on have been added to the Bloom filter.
     #[must_use]
     pub fn knows(&self, from_ns: i64) -> bool {
         from_ns > self.unknown_until_ns.load(Ordering::Acquire)
     }
 
-    /// Notes that samples until `last_ns` may belong to series that were not added.
+    /// Notes that samples until `last_ns` may belong to series that were not added to the Bloom
+    /// filter.
     pub(crate) fn add_unknown(&self, last_ns: i64) {
         self.unknown_until_ns.fetch_max(last_ns, Ordering::Release);
     }
 
-    /// Notes that all series with samples after `last_ns` have been added.
+    /// Notes that all series with samples after `last_ns` have been added to the Bloom filter.
     pub(crate) fn reduce_unknown(&self, last_ns: i64) {
         self.unknown_until_ns.fetch_min(last_ns, Ordering::Release);
     }

@@ -68,8 +68,9 @@ pub struct Flusher {
 }
 
 impl Flusher {
-    /// Writes the frozen samples of `namespace` to block files of the volume `volume`. Returns
-    /// their names once they are durable.
+    /// Writes the samples of `namespace` that were set aside (frozen) for this flush to block
+    /// files. `volume` is the files' position in write order. Returns their names once they are
+    /// durable.
     ///
     /// # Errors
     /// No file of the flush is left.
@@ -141,7 +142,8 @@ impl Flusher {
         Ok(())
     }
 
-    /// Encodes a batch, and returns it empty.
+    /// Encodes a batch of series on the helper thread, and appends the finished bytes to `files`.
+    /// Returns the encoder, and the emptied batch for reuse.
     async fn encode(
         &self,
         encoder: Encoder,

@@ -47,8 +47,9 @@ impl BlockListing {
 }
 
 /// Removes the files that a power failure has left beside their rewritten versions. Such a file has
-/// series that the rewrite removed, which would become visible again. Stubs are left to the
-/// bucket's planner, since a claim in the bucket may still name them.
+/// series that the rewrite removed, which would become visible again. Stubs (local indexes of
+/// objects in the bucket) are left to the bucket's cleanup jobs, since the node's list of needed
+/// objects in the bucket may still name them.
 async fn remove_replaced(dir: &Path, files: &mut Vec<FinishedFile>) -> io::Result<()> {
     files.sort_unstable_by_key(|file| file.name);
     let is_replaced = |pair: &&[FinishedFile]| {

@@ -254,7 +254,8 @@ impl NamespaceStore {
         self.table.count()
     }
 
-    /// The ordinals of the series; during an eviction, only of those already moved.
+    /// The range of the numbers of the series in memory. During an eviction it covers only the
+    /// series that already have their new numbers.
     #[must_use]
     pub const fn ordinals(&self) -> Range<u32> {
         self.table.ordinals()
@@ -290,15 +291,15 @@ impl NamespaceStore {
         self.table.label_bytes()
     }
 
-    /// Label bytes logged again since [`Self::freeze`], because each generation of the commit log
-    /// is self-contained.
+    /// The bytes of labels that were written to the commit log again since the last flush began.
+    /// The log repeats them after each flush, so that its earlier part can be deleted.
     #[must_use]
     pub const fn repeated_label_bytes(&self) -> u64 {
         self.repeated_label_bytes
     }
 
-    /// The label bytes of the series added since [`Self::freeze`] that the commit log has saved, by
-    /// storing each series as its difference from the previous series.
+    /// The bytes that the commit log has avoided writing for the labels of series added since the
+    /// last flush began, by storing each series as its difference from the previous series.
     #[must_use]
     pub const fn saved_label_bytes(&self) -> u64 {
         self.saved_label_bytes
@@ -315,13 +316,14 @@ impl NamespaceStore {
         self.order = order;
     }
 
-    /// The time range of the samples on all cores that share the extent.
+    /// The time range of the namespace's samples on all cores of the node.
     #[must_use]
     pub const fn extent(&self) -> &Arc<Extent> {
         &self.extent
     }
 
-    /// From now on shares `extent` with other cores.
+    /// From now on records the time range of this core's samples in `extent`, which all cores
+    /// share. Also publishes the core's Bloom filter there, if such filters are used.
     pub fn share_extent(&mut self, extent: &Arc<Extent>) {
         if let Some((first_ns, last_ns)) = self.extent.range_ns() {
             extent.add(first_ns, last_ns);
@@ -332,7 +334,8 @@ impl NamespaceStore {
         self.extent = Arc::clone(extent);
     }
 
-    /// Whether the node has enough cores for their filters to be used.
+    /// Whether the node has enough cores to use Bloom filters, by which a query skips the cores
+    /// without matching series.
     #[must_use]
     pub const fn is_filtered(&self) -> bool {
         self.shards.core_count >= FILTERED_FROM_CORES
@@ -354,8 +357,8 @@ impl NamespaceStore {
         &mut self.volumes
     }
 
-    /// Appends the labels of `series` to `payload`, unless the commit log's current generation has
-    /// them.
+    /// Appends the labels of `series` to `payload`, unless they were written to the commit log
+    /// since the last flush began.
     #[inline(always)]
     fn log_series(&mut self, series: u32, payload: &mut Payload) {
         if !self.table.hot(series).is_logged() {
@@ -542,7 +545,8 @@ impl NamespaceStore {
         ordinal.0
     }
 
-    /// Adds a series from the commit log, unless it belongs to another core. Returns its ordinal.
+    /// Adds a series from the commit log, unless it belongs to another core. Returns the series'
+    /// number.
     pub fn replay_series(
         &mut self,
         shard: ShardId,
@@ -553,7 +557,7 @@ impl NamespaceStore {
             return None;
         }
 
-        // Each generation of the commit log defines the series again, in much the same order.
+        // After each flush the commit log defines the series again, in much the same order.
         let next = self.replayed_next;
         let is_next =
             self.table.ordinals().contains(&next) && self.table.has_labels(next, canonical);
@@ -689,7 +693,7 @@ impl NamespaceStore {
         u64::from(self.table.hot(series.0).labels().len)
     }
 
-    /// The virtual shard of `series`.
+    /// The node-internal shard of `series`, which decides the core that stores it.
     #[must_use]
     pub fn shard(&self, series: SeriesOrdinal) -> ShardId {
         self.table.cold(series.0).shard

@@ -30,21 +30,23 @@ impl PeriodGrid {
         Span(self.block_ns)
     }
 
-    /// Whether a period has more than one block.
+    /// Whether a period (the time range that is merged into one file) has more than one block.
     #[must_use]
     pub const fn joins_blocks(&self) -> bool {
         self.len_ns > self.block_ns
     }
 
-    /// The period that contains an instant.
+    /// The first and last instant of the period (the time range that is merged into one file) that
+    /// contains `at_ns`.
     #[must_use]
     pub const fn around(&self, at_ns: i64) -> Period {
         let into_ns = at_ns.rem_euclid(self.len_ns);
         (at_ns.saturating_sub(into_ns), at_ns.saturating_add(self.len_ns - 1 - into_ns))
     }
 
-    /// Halves `period` while it `is_too_large`, down to one block, each time keeping the half that
-    /// contains `at_ns`. For example, 14 blocks become 7, and then 3 or 4.
+    /// Halves `period`, a range of consecutive blocks, while it `is_too_large`, down to one block,
+    /// each time keeping the half that contains `at_ns`. For example, 14 blocks become 7, and then
+    /// 3 or 4.
     pub fn shorten(
         &self,
         mut period: Period,

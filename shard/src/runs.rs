@@ -53,7 +53,7 @@ pub struct Runs {
 }
 
 impl Runs {
-    /// Sets whether the details of samples are kept.
+    /// Sets whether the samples' start times (their [`Details`]) are kept.
     pub const fn want_details(&mut self, wants_details: bool) {
         self.wants_details = wants_details;
     }
@@ -91,7 +91,8 @@ impl Runs {
         &self.values
     }
 
-    /// Where samples of the current run can be appended: times and values, as many of each.
+    /// The buffers to which the sorted samples of the current source (the current run) can be
+    /// appended: times and values, as many of each.
     pub const fn run_mut(&mut self) -> (&mut Vec<i64>, &mut Vec<f64>) {
         (&mut self.times, &mut self.values)
     }
@@ -101,15 +102,16 @@ impl Runs {
         self.times.iter().copied().zip(self.values.iter().map(|value| value.to_bits()))
     }
 
-    /// Adds a sample to the current run; its time is after the run's last one.
+    /// Adds a sample of the current source. Its time must be after that of the source's previous
+    /// sample.
     #[inline]
     pub fn push(&mut self, ts_ns: i64, bits: u64) {
         self.times.push(ts_ns);
         self.values.push(f64::from_bits(bits));
     }
 
-    /// Decodes a stream, and adds its samples in `range_ns` to the current run. `copy` must append
-    /// the stream's bytes to the buffer that it gets.
+    /// Decodes a compressed stream of samples, and adds those in `range_ns` to the samples of the
+    /// current source. `copy` must append the stream's bytes to the buffer that it gets.
     pub(crate) fn push_stream(
         &mut self,
         start: Start,
@@ -120,7 +122,7 @@ impl Runs {
         self.decoder.get_or_insert_default().read(start, copy, range_ns, out)
     }
 
-    /// Like [`Self::push_stream`], for the bytes of a closed stream.
+    /// Like [`Self::push_stream`], for the bytes of a compressed stream that takes no more samples.
     pub(crate) fn push_closed(
         &mut self,
         start: Start,
@@ -131,7 +133,8 @@ impl Runs {
         self.decoder.get_or_insert_default().read_closed(start, stream, range_ns, out)
     }
 
-    /// Removes the samples of the current run in `from_ns..=to_ns`.
+    /// Removes the samples in `from_ns..=to_ns` from those added since the last call of
+    /// [`Self::end`].
     pub fn remove(&mut self, from_ns: i64, to_ns: i64) {
         let run = &self.times[self.begin..];
         let first = self.begin + run.partition_point(|ts| *ts < from_ns);
@@ -140,7 +143,8 @@ impl Runs {
         self.values.drain(first..end);
     }
 
-    /// Ends the current run: merges it with the samples before it.
+    /// Ends the current source: merges its sorted samples with those added before. For equal
+    /// timestamps the later source wins.
     #[inline]
     pub fn end(&mut self) {
         let begin = std::mem::replace(&mut self.begin, self.times.len());
@@ -149,7 +153,8 @@ impl Runs {
         }
     }
 
-    /// Adds the content of a histogram, whose sample is in the current run.
+    /// Adds the content of a histogram, whose placeholder float is among the samples of the current
+    /// source.
     pub fn push_histogram(&mut self, ts_ns: i64, histogram: Histogram) {
         self.histograms.push((ts_ns, histogram));
     }
@@ -160,14 +165,16 @@ impl Runs {
         &self.histograms
     }
 
-    /// Adds details of samples, if they are wanted. Must be called in write order.
+    /// Adds the start times of ranges of samples, if start times are wanted. Must be called in
+    /// write order.
     pub fn push_details(&mut self, runs: impl IntoIterator<Item = DetailRun>) {
         if self.wants_details {
             self.detail_runs.extend(runs);
         }
     }
 
-    /// Adds the details of each of the samples at `times_ns`, as a column has them.
+    /// Adds the start time and the write time of each of the samples at `times_ns`, as a block file
+    /// stores them.
     pub fn push_each_details(&mut self, times_ns: &[i64], all: &[Details]) {
         if self.wants_details {
             details::runs_of(times_ns, all, |run| self.detail_runs.push(run));
@@ -176,14 +183,15 @@ impl Runs {
         self.push_stamps(stamped.map(|(ts, one)| Stamp { ts_ns: *ts, stamp_ms: one.stamp_ms }));
     }
 
-    /// The details of each sample; empty if none has any.
+    /// The start time and write time of each sample; empty if none has any.
     #[must_use]
     pub fn details(&self) -> &[Details] {
         &self.details
     }
 
-    /// Completes the series after the last run. Sorts the histograms by time, drops those that a
-    /// later write has replaced, and assigns start times and stamps to the samples.
+    /// Completes the series after its last source was added. Sorts the histograms by time, drops
+    /// those that a later write has replaced, and assigns start times and write times to the
+    /// samples.
     #[inline]
     pub fn finalize(&mut self) {
         if !self.histograms.is_empty() {

@@ -153,14 +153,14 @@ impl Selection {
         }
     }
 
-    /// From now on matches series by their ordinals in memory where possible, which is faster than
-    /// by labels. The result is wrong if an eviction renumbers series meanwhile, so the caller must
-    /// check [`NamespaceStore::moves`] afterwards.
+    /// From now on matches the series of files with those in memory by their in-memory numbers
+    /// where possible, which is faster than by labels. The result is wrong if an eviction renumbers
+    /// series meanwhile, so the caller must check [`NamespaceStore::moves`] afterwards.
     pub const fn use_ordinals(&mut self, store: &NamespaceStore) {
         self.ordinals_end = store.ordinals().end;
     }
 
-    /// Indexes the series in `range`, so that rows of files can be matched with them.
+    /// Indexes the series in `range`, so that the series of block files can be matched with them.
     pub fn index(&mut self, store: &NamespaceStore, range: Range<usize>) {
         for at in range {
             if let (1.., Origin::Memory(series)) = (self.ordinals_end, &self.series[at]) {
@@ -212,8 +212,8 @@ impl Selection {
         rows.take_while(|(_, file, _)| *file == REPLICAS).map(|(_, _, row)| *row)
     }
 
-    /// The number in this selection of the series with `ordinal` in memory. Adds the series if it
-    /// is new.
+    /// The number in this selection of the series whose number in the in-memory store is `ordinal`.
+    /// Adds the series if it is new.
     fn number_of(&mut self, ordinal: u32) -> u32 {
         let next = self.series.len() as u32;
         let at = *self.by_ordinal.entry(ordinal).or_insert(next);
@@ -231,7 +231,8 @@ impl Selection {
         self.labels.capacity().max(series).max(rows) as u64
     }
 
-    /// The number of the series `row` of a file, found by its labels.
+    /// The number in this selection of the series `row` of a file, found by its labels. Adds the
+    /// series if it is new.
     fn find(
         &mut self,
         store: &NamespaceStore,
@@ -249,8 +250,9 @@ impl Selection {
         Ok(at)
     }
 
-    /// Looks up the series whose labels were just appended at `begin`. Returns its number, and its
-    /// ordinal if it was found by ordinal. The labels are kept only if the series is new.
+    /// Looks up the series whose labels were just appended at `begin`. Returns its number in this
+    /// selection, and its number in the in-memory store if it was found there. The labels are kept
+    /// only if the series is new.
     fn find_last(&mut self, store: &NamespaceStore, begin: usize) -> (u32, Option<u32>) {
         if self.ordinals_end > 0
             && let Some(ordinal) = store.find(&self.labels[begin..])
@@ -275,8 +277,8 @@ impl Selection {
         (at, None)
     }
 
-    /// Sorts the sources of each series, keeping files in write order. Call this after the last
-    /// file.
+    /// Groups the added rows of files and other replicas by series, keeping files in write order.
+    /// Call this after the last file.
     pub fn finish(&mut self) {
         let mut ends = vec![0; self.series.len() + 1];
         for (series, _, _) in &self.rows {
@@ -410,7 +412,8 @@ impl Selection {
         Ok(())
     }
 
-    /// Like [`Self::read`], but leaves the samples in the runs of `out`.
+    /// Like [`Self::read`], but leaves the samples in `out.runs`, without converting them to
+    /// milliseconds.
     pub fn gather(
         &self,
         store: &NamespaceStore,
@@ -441,7 +444,7 @@ impl Selection {
         self.gather_memory(store, at, range_ns, out)
     }
 
-    /// Adds the samples that series number `at` has in memory to the runs of `out`.
+    /// Adds the samples that series number `at` has in memory to `out.runs`.
     #[inline]
     fn gather_memory(
         &self,
@@ -464,7 +467,8 @@ impl Selection {
 pub struct LoadedSamples(Vec<(u32, LoadedRows)>);
 
 impl LoadedSamples {
-    /// See [`LoadedRows::bytes_of_blocks`].
+    /// Estimates how many of the loaded bytes belong to the blocks, of length `block`, that the
+    /// read's range touches. See [`LoadedRows::bytes_of_blocks`].
     #[must_use]
     pub fn bytes_of_blocks(&self, block: m3_metric::Span) -> u64 {
         self.0.iter().map(|(_, rows)| rows.bytes_of_blocks(block)).sum()
@@ -480,7 +484,7 @@ impl LoadedSamples {
         self.of_file(file).map_or(0, |rows| rows.count(row))
     }
 
-    /// Adds the samples of one file's series to the runs of `out`.
+    /// Adds the samples of one file's series to `out.runs`.
     #[inline]
     fn gather(
         &self,

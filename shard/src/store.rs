@@ -51,15 +51,15 @@ impl CoreStore {
         }
     }
 
-    /// Sets the reader through which stubs load their samples from the bucket. Call this before the
-    /// first namespace is added.
+    /// Sets the reader through which stubs (local indexes of objects) load their samples from the
+    /// bucket. Call this before the first namespace is added.
     pub fn set_objects(&mut self, objects: Rc<dyn ObjectReader>) {
         debug_assert!(self.namespaces.is_empty(), "no stub is known yet");
         self.objects = Some(objects);
     }
 
-    /// Makes this store a replica, where [`crate::stamps`] resolve conflicts. Call this before the
-    /// first write.
+    /// Makes this store a replica, where the write times of samples ([`crate::stamps`]) resolve
+    /// conflicts. Call this before the first write.
     pub fn become_replica(&mut self) {
         self.is_replica = true;
         self.namespaces.values_mut().for_each(|store| store.volumes_mut().set_replica(true));
@@ -76,7 +76,8 @@ impl CoreStore {
         &self.blocks_dir
     }
 
-    /// Ends the current generation of samples in every namespace ([`NamespaceStore::freeze`]).
+    /// Sets the samples written so far aside for a flush, in every namespace
+    /// ([`NamespaceStore::freeze`]).
     pub fn freeze(&mut self) {
         self.namespaces.values_mut().for_each(NamespaceStore::freeze);
     }
@@ -184,8 +185,8 @@ impl CoreStore {
 
             let tombstones = Tombstones::new(Arc::new(each)).map_err(io::Error::other)?;
             store.volumes_mut().set_tombstones(Rc::new(tombstones));
-            // Reads skip times outside the extent. So include corrupt files, or reads would not
-            // warn of them.
+            // Reads skip times outside the namespace's recorded time range. So include corrupt
+            // files in that range, or reads would not warn of them.
             for name in found.iter().map(|file| &file.name).chain(&corrupt) {
                 store.extent().add(name.start_ns, name.last_ns);
             }
@@ -197,9 +198,9 @@ impl CoreStore {
         Ok(last_epoch)
     }
 
-    /// On a node of a cluster, removes deleted samples that the replay has brought back, by the
-    /// node's own tombstones. [`Self::find_volumes`] calls this too, so it is needed only for
-    /// samples that are replayed afterwards.
+    /// On a node of a cluster, applies the node's tombstones to memory, to remove deleted samples
+    /// that the replay of the commit log has brought back. [`Self::find_volumes`] calls this too,
+    /// so it is needed only for samples that are replayed afterwards.
     ///
     /// # Errors
     /// If memory is corrupt.
@@ -218,7 +219,7 @@ impl CoreStore {
         files.collect()
     }
 
-    /// Shares the namespaces' extents with the other cores of the node.
+    /// Shares the record of each namespace's time range with the other cores of the node.
     pub fn share_extents(&mut self, extents: &BTreeMap<NamespaceId, Arc<Extent>>) {
         for (id, store) in &mut self.namespaces {
             if let Some(extent) = extents.get(id) {

@@ -104,7 +104,7 @@ impl SeriesTable {
         &self.cold[series as usize / PIECE][series as usize % PIECE]
     }
 
-    /// Hot and cold state of `series`, mutable.
+    /// The state of `series`, mutable: the part that every write uses, and the rarely used rest.
     #[inline]
     pub fn entry(&mut self, series: u32) -> (&mut Hot, &mut Cold) {
         let piece = series as usize / PIECE;
@@ -112,7 +112,7 @@ impl SeriesTable {
         (&mut self.hot[piece][at], &mut self.cold[piece][at])
     }
 
-    /// The successor of `previous`, if its labels are exactly `bytes`.
+    /// The series that followed `previous` in the last write, if its labels are exactly `bytes`.
     #[inline]
     #[must_use]
     pub fn follow(&self, previous: u32, bytes: &[u8]) -> Option<u32> {
@@ -120,7 +120,8 @@ impl SeriesTable {
         self.labels.is(guess.label_place, bytes).then_some(next)
     }
 
-    /// The successor of `previous`, if its labels are those of `bytes` in any order.
+    /// The series that followed `previous` in the last write, if its labels are those of `bytes` in
+    /// any order.
     pub fn follow_unsorted(
         &self,
         previous: u32,
@@ -144,7 +145,8 @@ impl SeriesTable {
         (guess.label_len as usize == label_len).then_some((next, guess))
     }
 
-    /// Remembers that `next` came after `previous`.
+    /// Remembers that the series `next` came after the series `previous` in a write, to predict the
+    /// order of the next write.
     #[inline]
     pub fn remember(&mut self, previous: u32, next: u32) {
         if previous != NO_SUCCESSOR {
@@ -162,7 +164,7 @@ impl SeriesTable {
         self.find_hashed(bytes, self.hash(bytes))
     }
 
-    /// Like [`Self::find`], with the hash from a [`Lookahead`].
+    /// Like [`Self::find`], with the hash of `bytes` computed in advance by a [`Lookahead`].
     #[inline]
     pub(crate) fn find_hashed(&self, bytes: &[u8], hash: u32) -> Option<u32> {
         let same = |entry: &(u32, u32)| entry.0 == hash && self.has_labels(entry.1, bytes);
@@ -172,7 +174,7 @@ impl SeriesTable {
     /// Adds a series, which must not be in the table.
     ///
     /// # Panics
-    /// If no ordinal is left ([`Self::has_ordinals`]).
+    /// If no series number is left ([`Self::has_ordinals`]).
     pub fn insert(&mut self, canonical: &[u8], shard: ShardId, kind: ValueKind) -> SeriesOrdinal {
         debug_assert!(self.find(canonical).is_none());
         let labels = self.labels.push(canonical);
@@ -187,7 +189,7 @@ impl SeriesTable {
         assert!(ordinal < ORDINALS_MAX, "callers check that ordinals are left");
 
         if (ordinal as usize).is_multiple_of(PIECE) {
-            // The first piece grows as needed, since most namespaces are small.
+            // The first chunk of entries grows as needed, since most namespaces are small.
             let room = if ordinal == self.first { 0 } else { PIECE };
             self.hot.push(Vec::with_capacity(room));
             self.cold.push(Vec::with_capacity(room));
@@ -200,7 +202,8 @@ impl SeriesTable {
         ordinal
     }
 
-    /// Whether ordinals are left for a new series, and to move all series once more.
+    /// Whether enough series numbers are left for a new series, and for an eviction to renumber all
+    /// series once more.
     #[must_use]
     pub fn has_ordinals(&self) -> bool {
         self.end < ORDINALS_MAX - PIECE as u32
@@ -228,13 +231,13 @@ impl SeriesTable {
         sum * u64::from(self.end - self.first) / self.some_series().len().max(1) as u64
     }
 
-    /// Estimated bytes of memory of the closed streams.
+    /// Estimated bytes of memory of the compressed sample streams that take no more samples.
     #[must_use]
     pub fn closed_bytes(&self) -> u64 {
         self.of_all(self.some_series().map(|series| self.cold(series).closed_bytes()).sum())
     }
 
-    /// The estimated number of series that still get samples: their open stream ends at most
+    /// The estimated number of series that still get samples: their last sample is at most
     /// [`ACTIVE_NS`] before those of the most recent series. The samples' own times decide, so a
     /// backfill counts as scrapes do.
     #[must_use]
@@ -249,8 +252,8 @@ impl SeriesTable {
         self.of_all((times_ns.len() - ended) as u64)
     }
 
-    /// The memory that the table will soon allocate: the next piece of entries, and a doubled hash
-    /// table, each if the current one is at least 7/8 full.
+    /// The memory that the table will soon allocate: the next chunk of series entries, and a
+    /// doubled hash table, each if the current one is at least 7/8 full.
     #[must_use]
     pub fn growth_bytes(&self) -> u64 {
         let is_near = |len: usize, capacity: usize| len >= capacity / 8 * 7;
@@ -264,7 +267,8 @@ impl SeriesTable {
         bytes as u64
     }
 
-    /// Bytes of memory of entries, labels and the hash table; streams are counted separately.
+    /// Bytes of memory of series entries, labels and the hash table; samples are counted
+    /// separately.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         let entries: usize =

@@ -67,15 +67,17 @@ impl Deref for VolumeList {
 }
 
 impl VolumeList {
-    /// Whether stamps decide between the samples of these files, and not their order.
+    /// Whether these files belong to a replica. Of two samples with equal timestamps, the one with
+    /// the later write time then wins, not the one in the later file.
     #[must_use]
     pub const fn is_replica(&self) -> bool {
         self.is_replica
     }
 
-    /// The time range by which the file `name` expires: its own, or that of the merged period that
-    /// encloses it. A file with late samples must not be removed before that period. Otherwise a
-    /// longer retention would bring back the values that the late samples have overwritten.
+    /// The time range by which the file `name` expires: its own, or that of a file of several
+    /// merged blocks that encloses it. A file with late samples must not be removed before that
+    /// merged file. Otherwise a longer retention would bring back the values that the late samples
+    /// have overwritten.
     #[must_use]
     pub fn period_of(&self, name: &BlockName) -> (i64, i64) {
         let names = self.iter().map(|file| &file.name).filter(|other| other.encloses(name));
@@ -88,7 +90,8 @@ impl VolumeList {
         name.last_ns < limit_ns && self.period_of(name).1 < limit_ns
     }
 
-    /// Unpins the samples in memory, for work that reads only files.
+    /// Returns this list of files without its hold on the samples in memory, so that these may be
+    /// freed. It is for work that reads only files.
     #[must_use]
     pub fn without_memory(self) -> Self {
         Self { memory: Epoch::default(), hidden: Epoch::default(), ..self }
@@ -100,8 +103,8 @@ impl VolumeList {
         Self { omitted: Some(Rc::new((name, rows))), ..self }
     }
 
-    /// Whether [`Self::deleted`] is certainly empty for `volume`. Only then may a search extract
-    /// series from the file, which renumbers its rows.
+    /// Whether [`Self::deleted`] is certainly empty for the file `volume`. Only then may a search
+    /// copy its matching series out of the file, which renumbers its rows.
     #[must_use]
     pub fn hides_nothing_of(&self, volume: &VolumeFile) -> bool {
         !volume.name.is_stub()
@@ -109,7 +112,8 @@ impl VolumeList {
             && !self.tombstones.concern(&volume.name, volume.purged.get())
     }
 
-    /// The deleted samples of `volume`. `file` must be the result of opening `volume`.
+    /// The deleted samples of the block file `volume`. `file` must be the result of opening
+    /// `volume`.
     pub async fn deleted(&self, volume: &VolumeFile, file: &BlockFile) -> Arc<DeletedSamples> {
         let mut deleted = volume.deleted(&self.tombstones, file).await;
         if let Some((_, rows)) = self.omitted.as_deref().filter(|(name, _)| *name == volume.name) {
@@ -218,7 +222,8 @@ impl Volumes {
         self.visible.is_replica = is_replica;
     }
 
-    /// Sets the reader through which stubs that are added from now on load samples from the bucket.
+    /// Sets the reader through which stubs (local indexes of objects) that are added from now on
+    /// load samples from the bucket.
     pub fn set_objects(&mut self, objects: Option<Rc<dyn ObjectReader>>) {
         self.objects = objects;
     }
@@ -250,20 +255,22 @@ impl Volumes {
         self.visible.iter().chain(&self.recent)
     }
 
-    /// The transfers from other nodes for the block with this first and last timestamp.
+    /// The records of which files were received from other nodes for the block with this first and
+    /// last timestamp.
     #[must_use]
     pub fn receipts(&self, block: (i64, i64)) -> &[Receipt] {
         self.receipts.get(&block).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether anything was received from this incarnation of a node.
+    /// Whether anything was received from the node that `source` identifies, during one run of that
+    /// node.
     #[must_use]
     pub fn has_receipts_of(&self, source: u64) -> bool {
         self.receipts.values().flatten().any(|receipt| receipt.source == source)
     }
 
-    /// Forgets the transfers of the blocks that overlap a time range, because samples are removed
-    /// there.
+    /// Forgets which files were received from other nodes for the blocks that overlap a time range,
+    /// because samples are removed there.
     pub fn forget_receipts(&mut self, (first_ns, last_ns): (i64, i64)) {
         self.receipts.retain(|block, _| block.1 < first_ns || last_ns < block.0);
     }
@@ -288,7 +295,8 @@ impl Volumes {
     }
 
     /// Whether the file `name` is affected by a tombstone that only this node has, which is a
-    /// tombstone without a stamp. Tombstones with numbers up to `purged` are ignored.
+    /// tombstone without the time (stamp) that a cluster-wide deletion has. Tombstones with numbers
+    /// up to `purged` are ignored.
     #[must_use]
     pub fn has_local_tombstone(&self, name: &BlockName, purged: u64) -> bool {
         let mut each = self.visible.tombstones.each().iter();
@@ -297,8 +305,8 @@ impl Volumes {
 
     /// Uses these tombstones from now on.
     pub fn set_tombstones(&mut self, tombstones: Rc<Tombstones>) {
-        // A tombstone without a stamp deletes only on this node, which may then lack samples that
-        // it has received.
+        // A tombstone without a stamp (the time of a cluster-wide deletion) deletes only on this
+        // node, which may then lack samples that it has received.
         if tombstones.each().iter().any(|one| one.stamp_ms == 0) {
             self.receipts.clear();
         }
@@ -355,8 +363,8 @@ impl Volumes {
     /// Adds files that were found corrupt before the start.
     pub fn found_corrupt(&mut self, names: impl IntoIterator<Item = BlockName>) {
         for name in names {
-            // Make the filter match any query for this time, so that this core is asked and can
-            // warn of the corrupt file.
+            // Make the Bloom filter match any query for this time, so that this core is asked and
+            // can warn of the corrupt file.
             self.filter.add_unknown(name.last_ns);
             self.corrupt.push(name);
         }
@@ -504,8 +512,8 @@ impl Volumes {
     pub fn replace(&mut self, merged: &[Rc<VolumeFile>], by: Option<FinishedFile>, purged: u64) {
         let is_merged = |file: &Rc<VolumeFile>| merged.iter().any(|m| m.name == file.name);
         let by = by.map(|by| self.file(by));
-        // Not for a stub: its object still has the deleted samples, and may have series that the
-        // filter lacks.
+        // Do not mark a stub (the local index of an object) as purged or filtered: its object still
+        // has the deleted samples, and may have series that the Bloom filter lacks.
         if let Some(by) = by.as_ref().filter(|file| !file.name.is_stub()) {
             by.purged.set(purged);
             by.is_filtered.set(merged.iter().all(|file| file.is_filtered.get()));
@@ -537,21 +545,21 @@ impl Volumes {
         Some(known)
     }
 
-    /// Bytes of memory that open files and summaries take.
+    /// Bytes of memory that open files and the cached daily aggregates of series take.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         self.visible.iter().map(|file| file.memory_bytes()).sum::<u64>() + self.summary_bytes()
     }
 
-    /// Bytes of memory that summaries take.
+    /// Bytes of memory that the cached daily aggregates of series take.
     #[must_use]
     pub fn summary_bytes(&self) -> u64 {
         self.summary_bytes.get()
     }
 
-    /// Closes files and drops cached summaries, least recently used first. Stops once both together
-    /// take at most `bytes_max` bytes, the summaries alone take at most their share of that, and at
-    /// most [`OPEN_MAX`] files are open.
+    /// Closes files and drops cached summaries (daily aggregates of series), least recently used
+    /// first. Stops once both together take at most `bytes_max` bytes, the summaries alone take at
+    /// most `bytes_max` divided by [`SUMMARIES_PART`], and at most [`OPEN_MAX`] files are open.
     pub fn close_unused(&self, bytes_max: u64) {
         let mut open: Vec<_> = self.visible.iter().filter(|file| file.memory_bytes() > 0).collect();
         let all = self.visible.iter().map(|file| &file.summaries);
@@ -659,7 +667,8 @@ mod tests {
         assert!(volumes.take_oldest(45, 0, |_| true).is_empty());
     }
 
-    /// A query skips a file that is just gone, since the core that keeps it has let it expire.
+    /// A query silently skips a file that is merely gone, assuming that it has expired. So a
+    /// corrupt file must still count as corrupt after its removal.
     #[test]
     fn a_corrupt_file_that_was_repaired_and_removed_is_still_corrupt_for_a_running_query() {
         on_each(|| async {
@@ -677,7 +686,8 @@ mod tests {
         });
     }
 
-    /// The list may have been replaced since a query began, by one without expired files.
+    /// Samples stay in memory for a query even if the list of files has been replaced since the
+    /// query began, here because a file expired.
     #[test]
     fn samples_stay_in_memory_for_every_query_that_does_not_know_their_file() {
         let mut volumes = Volumes::new(Path::new("blocks"), NamespaceId(0));

@@ -41,8 +41,10 @@ impl<'a> RestoredStubs<'a> {
         Self { dir, moved_to, losses: Vec::new(), url: None, claims: None, lost: Vec::new() }
     }
 
-    /// Turns each stub among the restored `files` into a local file, or claims its object in the
-    /// bucket, or records it as lost. `directory` is the new id of the data directory.
+    /// Handles each stub (the local index of an object in a bucket) among the restored `files`. The
+    /// stub becomes a full block file if the backup has a copy of its object. Otherwise the object
+    /// is claimed, which keeps it in the bucket, or recorded as lost. `directory` is the new id of
+    /// the data directory.
     pub(crate) fn provide<'b>(
         &mut self,
         (store, manifest): (&Store, &Manifest),
@@ -51,8 +53,8 @@ impl<'a> RestoredStubs<'a> {
         env: Env<'_>,
     ) -> Result<(), BackupError> {
         let (stubs, corrupt) = read_stubs(self.dir, files)?;
-        // If the manifest lists no objects, take the bucket from the restored record. A corrupt
-        // manifest may have lost the bucket's URL, and earlier releases did not write it.
+        // If the manifest lists no objects, take the bucket from the restored `bucket.json`. A
+        // corrupt manifest may have lost the bucket's URL, and earlier releases did not write it.
         let is_unlisted = manifest.objects.is_empty() && !stubs.is_empty();
         let recorded = || read_record(self.dir).ok().filter(|_| is_unlisted);
         let url = manifest.bucket.clone().or_else(|| recorded().map(|record| record.url));
@@ -86,7 +88,8 @@ impl<'a> RestoredStubs<'a> {
         }
 
         let Some(url) = url.filter(|_| !remote.is_empty()) else {
-            // Without stubs, the record would only tie the directory to a bucket that may be gone.
+            // Without stubs, `bucket.json` would only tie the directory to a bucket that may be
+            // gone.
             if !manifest.objects.is_empty() {
                 helper::remove(&self.dir.join(RECORD_FILE))?;
             }
@@ -106,8 +109,9 @@ impl<'a> RestoredStubs<'a> {
         self.losses.push(format!("{error}; {}", consequence(&stub.path)));
     }
 
-    /// Claims the objects of `stubs`, and then checks that they are intact. An object that garbage
-    /// collection has marked for deletion is downloaded.
+    /// Writes a claim, which protects the objects of `stubs` from the bucket's garbage collection,
+    /// and then checks that the objects are intact. An object that is already marked for deletion
+    /// is downloaded.
     fn claim(
         &mut self,
         url: &str,
@@ -149,8 +153,9 @@ impl<'a> RestoredStubs<'a> {
         Ok(())
     }
 
-    /// Replaces each stub whose samples are lost with an empty quarantined block file. The node can
-    /// then start without a bucket, and queries that lack those samples get a warning.
+    /// Replaces each stub (the local index of an object in a bucket) whose samples are lost with an
+    /// empty quarantined block file. The node can then start without a bucket, and queries that
+    /// lack those samples get a warning.
     pub(crate) fn substitute(&self) -> io::Result<()> {
         for stub in &self.lost {
             let (_, name) = block_of(stub).expect("a stub is a block file");
@@ -162,7 +167,8 @@ impl<'a> RestoredStubs<'a> {
         Ok(())
     }
 
-    /// Deletes the claims of a restore that has failed. The next attempt writes new ones.
+    /// Deletes the claims by which a failed restore has protected objects in the bucket from
+    /// garbage collection. The next attempt writes new claims.
     pub(crate) fn abandon(&self) {
         let Some((bucket, keys)) = &self.claims else { return };
         if let Err(error) = bucket.delete_claim(keys) {
@@ -173,9 +179,10 @@ impl<'a> RestoredStubs<'a> {
     }
 }
 
-/// Writes the directory's bucket record, in which the restore's claim counts as that of an earlier
-/// run. So the node deletes that claim once it has written its own. The runs of the original
-/// directory are dropped from the record, since the original may still need their claims.
+/// Writes `bucket.json`, which tells the node which claims (lists of needed objects in the bucket)
+/// its earlier runs have written. The restore's claim `keys` is entered as such a claim, so the
+/// node deletes it after writing its own. The runs of the directory that was backed up are removed
+/// from the file, since that directory may still need their claims.
 fn write_record(dir: &Path, url: &str, directory: &str, keys: &[ClaimKey]) -> io::Result<()> {
     let ClaimKey { store, counter, run, .. } = keys[0];
     let stores = keys.iter().map(|key| Text(key.store)).collect();

@@ -20,7 +20,8 @@ const CLUSTER_SUFFIX: &str = "/cluster";
 /// In the ID `STORE/cluster+CLAIM+CLAIM`, each `+` names a claim to choose over its rivals.
 const WITH: char = '+';
 
-/// The last claim of each data directory that `id` stands for, the newest one last.
+/// The latest claim (list of needed objects) of each data directory that the operator's `id` stands
+/// for, the newest claim last.
 pub(super) async fn find_claims(
     client: &Client,
     id: &str,
@@ -38,8 +39,8 @@ pub(super) async fn find_claims(
         }
     }
 
-    // Also look in the other stores for later claims of the same nodes. A node that was restored
-    // without stubs, or came back empty, continues in a new store.
+    // Also look in the bucket's other stores (top-level folders) for later claims of the same
+    // nodes. A node that was restored without stubs, or came back empty, continues in a new store.
     let is_store = |store: &RandomId| store.to_string() == id;
     if stores.iter().any(is_store) {
         let is_successor = |one: &StoredClaim| {
@@ -111,8 +112,9 @@ fn choose(mut claims: Vec<StoredClaim>, id: &str) -> Result<Vec<StoredClaim>, Bu
     candidates.into_values().next().ok_or_else(|| BucketError::NoSuchClaim(id.to_owned()))
 }
 
-/// Applies the operator's choice of the claims `names`. Removes their rivals, and the claims of
-/// nodes that are in a rival's placement but not in that of a chosen claim.
+/// Applies the operator's choice of the claims `names`. Removes their rivals, which are claims from
+/// another copy of the same node or cluster. Also removes the claims of nodes that are in a rival's
+/// placement but not in that of a chosen claim.
 fn apply_choices(
     claims: Vec<StoredClaim>,
     names: &BTreeSet<&str>,
@@ -141,9 +143,9 @@ fn apply_choices(
     Ok(kept)
 }
 
-/// Whether two claims may come from an original and its copy. That is so if they are of the same
-/// data directory, or have the same cluster id and either the same node id or placements without a
-/// common node.
+/// Whether two claims may come from a node or cluster and from a copy of it, such as a restored
+/// backup. That is so if they are of the same data directory, or have the same cluster id and
+/// either the same node id or placements without a common node.
 fn are_rivals(one: &StoredClaim, other: &StoredClaim) -> bool {
     let are_apart = || {
         let [own, others] = [one, other].map(members_of);
@@ -165,14 +167,15 @@ fn node_of(one: &StoredClaim) -> &str {
     one.claim.name.split_once(" at ").map_or(&one.claim.name, |(node, _)| node)
 }
 
-/// The nodes in the placements of a claim's node, spelled as by [`node_of`].
+/// The ids of the cluster's nodes, as the claim `one` lists them, escaped as by [`node_of`].
 fn members_of(one: &StoredClaim) -> BTreeSet<String> {
     let members = one.claim.lineage.iter().flat_map(|lineage| &lineage.members);
     members.map(|id| id.escape_default().to_string()).collect()
 }
 
-/// The ID `STORE/cluster` for the cluster of a claim. Claims of earlier releases do not name their
-/// cluster, so the store in the claim's key is used for them.
+/// The ID `STORE/cluster` for the cluster that wrote a claim, where `STORE` is the cluster's folder
+/// in the bucket. Claims of earlier releases do not name their cluster, so the store in the claim's
+/// key is used for them.
 fn cluster_of(one: &StoredClaim) -> String {
     let stated = one.claim.lineage.as_ref().map(|lineage| lineage.store.0);
     let store = stated.or_else(|| Some(ClaimKey::parse(&one.key)?.store));
@@ -204,7 +207,8 @@ mod tests {
         RandomId([number; 16])
     }
 
-    /// A claim in [`STORE`] of a node that uploads to `home`. Its counter is also its time.
+    /// A claim in [`STORE`] of a node that uploads to `home`. `counter` also serves as the time
+    /// when the claim was written.
     fn claim(
         (kind, home): (HolderKind, u8),
         (holder, run, counter): (&str, u8, u64),
@@ -279,7 +283,8 @@ mod tests {
         one
     }
 
-    /// The end of an ID that chooses the claims at these positions.
+    /// The suffix for the ID argument of `m3ring bucket attach` that chooses the claims at
+    /// `positions`.
     fn with(claims: &[StoredClaim], positions: &[usize]) -> String {
         let names = positions.iter().map(|at| claim::name_of(&claims[*at].key));
         format!("{CLUSTER_SUFFIX}+{}", Vec::from_iter(names).join("+"))

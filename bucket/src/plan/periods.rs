@@ -10,8 +10,9 @@ pub(super) use m3_shard::periods::Period;
 use m3_shard::periods::{PERIOD_MAX, PeriodGrid};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The periods that have stubs or local samples, in order. A period without stubs is halved until
-/// no core has more than `bytes_max` bytes in it.
+/// Divides the time that has uploaded or local samples into periods, the time ranges that are
+/// uploaded together, in order. A period that has no object yet is halved until no core has more
+/// than `bytes_max` bytes in it.
 pub(super) fn of(inventory: &Inventory, bytes_max: u64) -> BTreeSet<Period> {
     let taken = of_stubs(inventory);
     let files = inventory.local.iter().map(|one| (one.file.name.start_ns, one.file.name.last_ns));
@@ -44,8 +45,8 @@ fn of_stubs(inventory: &Inventory) -> BTreeSet<Period> {
     joined.into_iter().collect()
 }
 
-/// A new period that contains `at_ns`. It overlaps none of the `taken` periods, and is halved until
-/// no core has more than `bytes_max` bytes in it.
+/// A new period (range of blocks that are uploaded together) that contains `at_ns`. It overlaps
+/// none of the `taken` periods, and is halved until no core has more than `bytes_max` bytes in it.
 fn new_period(
     inventory: &Inventory,
     taken: &BTreeSet<Period>,

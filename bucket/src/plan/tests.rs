@@ -61,7 +61,8 @@ const fn object(number: u8) -> ObjectId {
     ObjectId { store: RandomId([0; 16]), id: RandomId([number; 16]) }
 }
 
-/// Adds the stub of an object of [`PERIOD`] that was made of the objects `inputs`.
+/// Adds the stub (local index) of an object that has the shards `members` of [`PERIOD`], and was
+/// merged from the objects `inputs`.
 fn add_stub(inventory: &mut Inventory, number: u8, members: &[u32], inputs: &[u8]) {
     let places = inventory.places(WHOLE);
     let input = |older: &u8| Input {

@@ -30,7 +30,8 @@ struct WaitingPeriod {
 }
 
 impl Planner {
-    /// The waits that are worth saving, of the `namespaces` that exist.
+    /// Since when each time range of `namespaces` has been waiting for work on the bucket, to be
+    /// saved across restarts. Short waits are left out; `None` if no wait remains.
     #[must_use]
     pub fn long_waits(
         &self,
@@ -51,7 +52,8 @@ impl Planner {
         (!periods.is_empty()).then_some(Waits { peers_changed_at_ms, periods })
     }
 
-    /// Continues the waits of the last run. Returns when the objects of a peer last changed.
+    /// Restores since when each time range has been waiting for work on the bucket, as saved before
+    /// a restart. Returns the total uptime at which another replica's objects last changed.
     pub fn resume(&mut self, waits: &Waits, uptime: Duration) -> Duration {
         // A crash may have set the uptime back.
         let time_of = |ms| Duration::from_millis(ms).min(uptime);

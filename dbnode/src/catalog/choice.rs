@@ -59,7 +59,8 @@ fn resolution(namespace: &Namespace) -> Span {
     namespace.resolution.unwrap_or_default()
 }
 
-/// The end of the last window that an aggregated namespace can be expected to have.
+/// The end of the last downsampling window whose value an aggregated namespace can be expected to
+/// have at `now_ms`.
 pub(crate) fn aggregated_until_ms(namespace: &Namespace, now_ms: i64) -> i64 {
     let resolution_ms = resolution(namespace).to_ms().max(1);
     let reached_ms = now_ms.saturating_sub(AGGREGATION_TAKES_MS);
@@ -116,8 +117,9 @@ impl Catalog {
         sources
     }
 
-    /// The time before which `namespace` may lack samples of `tenants`, because an earlier, shorter
-    /// retention has freed them. `None` if no retention was raised.
+    /// The time before which `namespace` may lack samples of `tenants`, because they were deleted
+    /// under a shorter retention that was configured in the past. `None` if no retention was
+    /// raised.
     pub(crate) fn freed_ns(&self, namespace: &Namespace, tenants: &[&str]) -> Option<i64> {
         let by_policy =
             namespace.resolution.is_none().then(|| self.freed_until.of_tenants(tenants));
@@ -133,7 +135,8 @@ impl Catalog {
         self.freed_ns(namespace, tenants).map_or(retention, since)
     }
 
-    /// The namespaces that serve a read according to the current retentions, ignoring earlier ones.
+    /// The namespaces that serve a read according to the current retentions, ignoring retentions
+    /// that were configured in the past.
     fn by_retentions(
         &self,
         tenants: &[&str],
@@ -176,8 +179,9 @@ impl Catalog {
         self.with_others(sources, start_ms, end_ms)
     }
 
-    /// Chooses the namespaces for a read by M3's rules (see the module's documentation).
-    /// `retention` returns the retention to assume for each namespace.
+    /// Chooses the namespaces for a read by M3's rules: the unaggregated one if its retention
+    /// covers the range, and otherwise the finest aggregated ones that do, or those that reach back
+    /// furthest. `retention` returns the retention to assume for each namespace.
     fn choose(
         &self,
         retention: &dyn Fn(&Namespace) -> Span,

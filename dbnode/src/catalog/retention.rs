@@ -36,26 +36,27 @@ impl Catalog {
         self
     }
 
-    /// Applies a policy to these namespaces.
+    /// Resolves the retention rules and tenant retentions of `policy` against this catalog's
+    /// namespaces.
     #[must_use]
     pub fn retentions_of(&self, policy: Arc<Policy>) -> Arc<Retentions> {
         Arc::new(Retentions::new(policy, self.unaggregated().options.retention, &self.namespaces))
     }
 
-    /// The policy in force.
+    /// The retention rules and tenant retentions that are in force.
     #[must_use]
     pub fn retention_policy(&self) -> Arc<Policy> {
         self.retentions.as_ref().map(|all| Arc::clone(&all.policy)).unwrap_or_default()
     }
 
-    /// The retentions of these namespaces, together with a policy.
+    /// The retention of each namespace of this catalog, together with the retention `policy`.
     #[must_use]
     pub fn retention_settings(&self, policy: Policy) -> RetentionSettings {
         let namespaces = self.namespaces.iter().map(|one| (one.id.0, one.options.retention.0));
         RetentionSettings { policy, namespaces: namespaces.collect() }
     }
 
-    /// The change from the policy in force to another one.
+    /// The retention settings before and after replacing the retention policy in force by `policy`.
     #[must_use]
     pub fn change_to(&self, policy: Policy) -> Change {
         let before = self.retention_settings(Policy::clone(&self.retention_policy()));
@@ -63,7 +64,7 @@ impl Catalog {
     }
 
     /// The namespaces that retention rules apply to: the default unaggregated namespace, and the
-    /// implicit namespace if that exists too.
+    /// implicit namespace (the one that needs no setup) if that exists too.
     pub fn under_retention_rules(&self) -> impl Iterator<Item = NamespaceId> {
         let raw =
             self.namespaces.iter().filter(|n| !n.registered || n.id == self.unaggregated().id);
@@ -101,8 +102,8 @@ impl Catalog {
         extent.map_or(clock_ns, |extent| extent.kept_from(clock_ns, Span(0)))
     }
 
-    /// The cutoffs of the retention policy in a namespace. `None` if the policy hides no sample at
-    /// or after `from_ns`.
+    /// The cutoffs of the retention policy in a namespace: for each series, the time before which
+    /// its samples are hidden. `None` if the policy hides no sample at or after `from_ns`.
     pub fn cutoffs(
         &self,
         namespace: NamespaceId,

@@ -76,7 +76,7 @@ pub(super) struct Current<'s> {
 }
 
 impl Downsampler {
-    /// Starts this core's part of a job. `None` if the resolution is unknown.
+    /// Starts this core's part of a downsampling job. `None` if the resolution is unknown.
     pub fn begin_job<'a>(&mut self, job: &'a WindowJob) -> Option<WindowBuilder<'a>> {
         let has_rates = self.config.rules.has_rates_of_rollups();
         Some(WindowBuilder {
@@ -107,7 +107,8 @@ impl Downsampler {
         })
     }
 
-    /// Whether the job needs the stored samples of a series.
+    /// Whether the current pass of a downsampling job needs the stored samples of the series with
+    /// `labels`.
     #[must_use]
     pub fn is_needed(&self, builder: &WindowBuilder<'_>, labels: &[u8]) -> bool {
         if builder.reads_history {
@@ -136,7 +137,8 @@ impl Downsampler {
         }
     }
 
-    /// Adds a series with its stored `samples` (times in ns, in order).
+    /// Downsamples the stored `samples` (times in ns, in order) of one series, as part of the job
+    /// of `builder`.
     pub fn add_stored(
         &mut self,
         builder: &mut WindowBuilder<'_>,
@@ -173,8 +175,8 @@ impl Downsampler {
         });
     }
 
-    /// Ends the pass that [`WindowBuilder::begin_history`] began, and computes the outputs of the
-    /// counters whose previous values that pass has looked up.
+    /// Ends the pass over older samples that [`WindowBuilder::begin_history`] began. Computes the
+    /// downsampled values of the counters whose previous values that pass has looked up.
     pub fn end_history(&mut self, builder: &mut WindowBuilder<'_>, out: &mut WindowValues) {
         for (labels, windows) in std::mem::take(&mut builder.without_previous) {
             builder.windows = windows;
@@ -182,8 +184,9 @@ impl Downsampler {
         }
     }
 
-    /// Calls `work` with the series of these `labels` and its outputs. A series that the
-    /// downsampler does not track is matched against the rules for this call only.
+    /// Calls `work` with the series of these `labels` and the aggregations that the rules define
+    /// for it. A series that the downsampler does not track is matched against the rules for this
+    /// call only.
     fn with_series(&mut self, labels: &[u8], work: impl FnOnce(Current<'_>, &Targets)) {
         let known = self.by_labels.get(&self.identity(labels));
         let known = known.and_then(|slot| self.aggregated(*slot));
@@ -202,9 +205,9 @@ impl Downsampler {
         self.release(&outputs);
     }
 
-    /// Ends the pass with [`Lookback::Near`]. The pass does not find series whose samples were all
-    /// deleted, so this removes their downsampled values. `serves` tells whether this core is
-    /// responsible for a series.
+    /// Ends a job's first pass over stored samples ([`Lookback::Near`]). The pass does not find
+    /// series whose samples were all deleted, so this removes their downsampled values. `serves`
+    /// tells whether this core is responsible for a series.
     pub fn add_emptied(
         &mut self,
         builder: &mut WindowBuilder<'_>,
@@ -217,7 +220,8 @@ impl Downsampler {
         }
     }
 
-    /// The rollup shares of a job; `None` if the rules have changed since it began.
+    /// Takes this core's partial aggregates of each rollup that the job has computed; `None` if the
+    /// rules have changed since the job began.
     #[must_use]
     pub fn shares(&self, builder: &mut WindowBuilder<'_>) -> Option<Vec<RollupShare>> {
         let share = |(number, windows): (u32, Vec<_>)| {
@@ -230,14 +234,16 @@ impl Downsampler {
 }
 
 impl WindowBuilder<'_> {
-    /// A selector of the series that need another pass; `None` if there are none.
+    /// A selector of the series whose stored samples the job must read in its next pass; `None` if
+    /// there are none.
     pub fn next_pass(&mut self) -> Option<Vec<Matcher>> {
         std::mem::take(&mut self.next_pass).selector()
     }
 
-    /// Begins the pass after [`Lookback::Far`]. Returns a selector of the counters without a
-    /// previous value, which are either new or were idle, or `None` if there are none. The caller
-    /// adds their samples in [`WindowJob::history_ns`].
+    /// Begins a job's last pass, which looks further back than [`Lookback::Far`] for the previous
+    /// values of counters. Returns a selector of the counters without a previous value, which are
+    /// either new or were idle, or `None` if there are none. The caller adds their samples in
+    /// [`WindowJob::history_ns`].
     pub fn begin_history(&mut self) -> Option<Vec<Matcher>> {
         let mut cover = Cover::default();
         self.without_previous.keys().for_each(|labels| cover.add(iter_canonical(labels)));
@@ -245,17 +251,18 @@ impl WindowBuilder<'_> {
         cover.selector()
     }
 
-    /// Whether the current series has an increase as an output, but no window before those of the
-    /// job. Its first value would then count in full: a counter at 1000 would increase by 1000.
+    /// Whether the current series is a counter whose increase a rule computes, and has no known
+    /// sample before the job's windows. Its first value would then count in full: a counter at 1000
+    /// would increase by 1000.
     fn lacks_previous(&self, series: Current<'_>) -> bool {
         let first = self.windows.iter().find(|(_, summary)| summary.count() > 0);
         first.is_some_and(|(end_ns, _)| *end_ns >= self.shares_first_ns)
             && series.outputs.iter().any(|one| one.level == self.level && one.has_increase())
     }
 
-    /// In the first job after an aggregator tier was removed, copies the last samples of a dropped
-    /// series into the inputs namespace. Only the tier has these samples, and the next rates need
-    /// them.
+    /// In the first job after the dedicated aggregators were removed, copies the last samples of a
+    /// series that a rule drops from raw storage. They go to the hidden namespace for downsampling
+    /// inputs. Only the aggregators have these samples, and the next rates need them.
     fn take_over(&self, series: Current<'_>, samples: &[(i64, f64)], out: &mut WindowValues) {
         let Some(inputs) = self.taken_over_to.filter(|_| series.is_dropped) else { return };
         let has_rates = series.outputs.iter().any(|output| output.reach > Reach::Window);
@@ -275,7 +282,8 @@ impl WindowBuilder<'_> {
         self.job.is_every || self.changed_rollups.contains(target.key.rollup.last())
     }
 
-    /// Computes all outputs of a series from [`Self::windows`].
+    /// Computes the downsampled values of a series, and its contributions to rollups, from its
+    /// per-window aggregates in [`Self::windows`].
     pub(super) fn add(&mut self, series: Current<'_>, targets: &Targets, out: &mut WindowValues) {
         let changed = self.changed.remove(series.labels);
         let level = self.level;
@@ -298,9 +306,9 @@ impl WindowBuilder<'_> {
         }
     }
 
-    /// Computes one output of the current series for the windows that end at `kept_ns` or later. An
-    /// empty window that begins before `cutoff_ns` keeps its stored value, since retention may have
-    /// freed its samples.
+    /// Computes one aggregation of the current series for the windows that end at `kept_ns` or
+    /// later. An empty window that begins before `cutoff_ns` keeps its stored value, since
+    /// retention may have freed its samples.
     fn store(
         &self,
         output: &WatchedOutput,
@@ -353,15 +361,16 @@ impl WindowBuilder<'_> {
     ) {
         let job = self.job;
         // All series of a rollup must cover the same windows, whatever their own transformations.
-        // If the rollup computes rates, that includes earlier windows. A job that uses summaries
-        // from memory gets these from the previous job's shares instead.
+        // If the rollup computes rates, that includes earlier windows. A job that uses the
+        // aggregates in memory gets the earlier windows from the previous job's results instead.
         let needs_earlier = target.has_rates && self.doubtful.is_none();
         let first_ns = job.shares_first_ns(job.rollups_first_ns, needs_earlier);
         if self.shares.len() <= number {
             self.shares.resize_with(number + 1, Vec::new);
         }
         if has_losses {
-            // The node that combines the shares must also learn of empty windows.
+            // The node that combines the cores' partial aggregates must also learn of empty
+            // windows.
             for end_ns in job.ends(job.rollups_first_ns, job.reach_ns) {
                 merge_window(&mut self.shares[number], end_ns, &Summary::default());
             }
@@ -391,8 +400,9 @@ impl WindowBuilder<'_> {
                         self.states.resize(output.transforms.len(), TransformState::default());
                     }
 
-                    // The previous value may be among the samples that were lost with an aggregator
-                    // tier. So this value only serves as the base for the next one.
+                    // The previous value may be among the samples that were lost when the dedicated
+                    // aggregators were removed. So this value only serves as the base for the next
+                    // one.
                     if lost_ns.is_some_and(|lost_ns| {
                         (seen_ns..end_ns).contains(&lost_ns)
                             && (seen_ns > i64::MIN || end_ns - lost_ns <= rates_ns)
@@ -411,9 +421,9 @@ impl WindowBuilder<'_> {
         }
     }
 
-    /// The lookback that `output` needs for the windows from `first_ns` on. A rate needs the long
-    /// lookback if the current series has no sample within the short one. A rate of rates always
-    /// does.
+    /// How far back samples must be read to compute `output` for the windows from `first_ns` on. A
+    /// rate needs the long lookback if the current series has no sample within the short one. A
+    /// rate of rates always needs the long one.
     fn lookback_for(&self, output: &WatchedOutput, first_ns: i64) -> Lookback {
         let near = self.job.before(first_ns, NEAR_NS)..first_ns;
         let is_near = |(end_ns, sum): &(i64, Summary)| near.contains(end_ns) && sum.count() > 0;

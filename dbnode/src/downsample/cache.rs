@@ -45,8 +45,8 @@ pub(super) struct PastShares {
 }
 
 impl Downsampler {
-    /// The version of the rules, if some series have yet to be matched against it; otherwise
-    /// `None`.
+    /// The version of the downsampling rules, if some series have yet to be matched against it;
+    /// otherwise `None`.
     #[must_use]
     pub fn pending_review(&self) -> Option<u32> {
         (!self.is_reviewed).then_some(self.version)
@@ -54,15 +54,15 @@ impl Downsampler {
 
     /// Records that all further samples are handled by the rules of `version`. `newest_ns` is the
     /// latest timestamp that was stored before. Windows up to that time are read from storage,
-    /// since their summaries may be incomplete.
+    /// since their aggregates in memory may be incomplete.
     pub fn end_review(&mut self, version: u32, newest_ns: Option<i64>) {
         let incomplete_ns = Some(self.config.complete_from_ns).filter(|ns| *ns > i64::MIN);
         newest_ns.max(incomplete_ns).into_iter().for_each(|newest_ns| self.doubt_until(newest_ns));
         self.is_reviewed |= version == self.version;
     }
 
-    /// Records that storage has samples up to `newest_ns` that the summaries lack. Jobs then read
-    /// the windows up to that time from storage.
+    /// Records that storage has samples up to `newest_ns` that the per-window aggregates in memory
+    /// lack. Downsampling jobs then read the windows up to that time from storage.
     pub fn doubt_until(&mut self, newest_ns: i64) {
         self.changes += 1;
         self.levels.iter_mut().for_each(|windows| windows.doubt_until(newest_ns));
@@ -81,8 +81,8 @@ impl Downsampler {
         windows.close(until_ns);
     }
 
-    /// Frees some summaries of windows that were closed a while ago. Returns whether more may be
-    /// left.
+    /// Frees some of the in-memory aggregates of windows that were closed a while ago. Returns
+    /// whether more may be left.
     pub fn retire(&mut self, resolution: Span) -> bool {
         let Some(level) = self.level_of(resolution) else { return false };
         let windows = &mut self.levels[level];
@@ -105,9 +105,9 @@ impl Downsampler {
             && self.levels[usize::from(builder.level)].has_closed(job.first_ns, job.reach_ns)
     }
 
-    /// Makes a job use the summaries in memory; `None` if it cannot. Otherwise returns the rollup
-    /// shares of earlier windows, kept from the previous job, which the caller adds to the job's
-    /// result.
+    /// Makes a downsampling job use the per-window aggregates in memory instead of stored samples;
+    /// `None` if it cannot. Otherwise returns this core's partial rollup aggregates of earlier
+    /// windows, kept from the previous job for rates. The caller adds them to the job's result.
     pub fn use_cache(
         &mut self,
         builder: &mut WindowBuilder<'_>,
@@ -139,8 +139,8 @@ impl Downsampler {
         Some(shares)
     }
 
-    /// Remembers a job's shares of the rollups that compute rates, for the next job of the same
-    /// `shards`.
+    /// Remembers `shares`, a job's partial aggregates on this core, for the rollups that compute
+    /// rates, for the next job of the same `shards`.
     pub fn keep_shares(
         &mut self,
         builder: &WindowBuilder<'_>,
@@ -159,9 +159,10 @@ impl Downsampler {
         }
     }
 
-    /// Adds the next batch of series in `shards` to the job, from their summaries. Series without
-    /// usable summaries are left for the next pass, which reads storage. Returns whether more
-    /// series are left. Fails if the summaries as a whole have become unusable.
+    /// Adds the next batch of series in `shards` to a downsampling job, from their per-window
+    /// aggregates in memory. Series without usable aggregates are left for the next pass, which
+    /// reads storage. Returns whether more series are left. Fails if the aggregates as a whole have
+    /// become unusable.
     pub fn add_cached(
         &mut self,
         builder: &mut WindowBuilder<'_>,
@@ -230,8 +231,8 @@ impl Downsampler {
         Ok(builder.next_slot < slots)
     }
 
-    /// Stops tracking the series that storage has evicted from memory. That drops their summaries,
-    /// so jobs must read all current windows from storage.
+    /// Stops tracking the series that storage has evicted from memory. That drops their per-window
+    /// aggregates, so downsampling jobs must read all current windows from storage.
     pub(super) fn forget_evicted(&mut self) {
         let free_before = self.free.len();
         for slot in 0..self.aggregated.len() as u32 {
@@ -249,16 +250,17 @@ impl Downsampler {
         }
     }
 
-    /// Whether series were dropped since the job of `builder` began. If the job has used summaries,
-    /// it may have missed these series.
+    /// Whether the downsampler has stopped tracking evicted series since the job of `builder`
+    /// began. If the job has used the aggregates in memory, it may have missed these series.
     #[must_use]
     pub const fn has_evicted_since(&self, builder: &WindowBuilder<'_>) -> bool {
         builder.evictions != self.evictions
     }
 
     /// Checks the next batch of series in a periodic sweep, and stops tracking those that have been
-    /// idle for long. Returns their ordinals in the unaggregated namespace, whose cached routes the
-    /// caller must clear. `None` if no sweep is due.
+    /// idle for long. Returns their series numbers in the unaggregated namespace. The caller must
+    /// clear the cached result of matching these series against the rules. `None` if no sweep is
+    /// due.
     pub fn forget_idle(&mut self, now_ns: i64) -> Option<Vec<u32>> {
         let longest = self.levels.iter().map(|windows| windows.resolution().0).max().unwrap_or(0);
         let idle_ns = longest.saturating_mul(10).max(remembered_ns(longest) + IDLE_MARGIN.0);

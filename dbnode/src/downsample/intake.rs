@@ -35,8 +35,10 @@ pub struct RawTarget {
 }
 
 impl Downsampler {
-    /// Finishes a write: stores the handed-back samples where they belong, adds their outcome to
-    /// `written`, and summarizes the samples of tracked series.
+    /// Finishes a write. Storage has left the samples in `written.handed_back` unstored, because a
+    /// rule drops their series or the series has not been matched against the rules yet. This
+    /// stores them where they belong and adds the outcome to `written`. Then it adds the samples of
+    /// all downsampled series to their per-window aggregates.
     pub fn take(
         &mut self,
         store: &mut CoreStore,
@@ -95,8 +97,8 @@ impl Downsampler {
             }
 
             match input {
-                // The sample is too old for the inputs namespace. An aggregator tier, which keeps
-                // inputs for longer, computes its window.
+                // The sample is too old for the hidden namespace of downsampling inputs. The
+                // dedicated aggregators, which keep inputs for longer, compute its window.
                 Input::Series(_) if inputs_from_ns.is_some_and(|from_ns| ts_ns < from_ns) => {
                     written.counts.accepted += 1;
                 }
@@ -124,7 +126,8 @@ impl Downsampler {
         }
     }
 
-    /// Matches a series against the rules, and caches where its samples go.
+    /// Matches a series against the downsampling rules, and caches whether its samples are stored
+    /// raw, downsampled, or both.
     fn decide(
         &mut self,
         store: &mut CoreStore,
@@ -154,8 +157,8 @@ impl Downsampler {
         route
     }
 
-    /// Finds or creates the series in the hidden inputs namespace that stores the samples of
-    /// `series`, which a rule drops from the unaggregated namespace.
+    /// Finds or creates the series in the hidden namespace of downsampling inputs that stores the
+    /// samples of `series`, which a rule drops from the unaggregated namespace.
     fn input_of(&mut self, store: &mut CoreStore, series: u32) -> Input {
         let inputs = self.config.inputs;
         let Some(source) = self.config.source else { return Input::Unused };
@@ -178,8 +181,8 @@ impl Downsampler {
         aggregated.input.map_or(Input::Full, Input::Series)
     }
 
-    /// Adds the stored samples in `written.watched` to the summaries of their windows. A sample of
-    /// a closed window marks that window dirty.
+    /// Adds the stored samples in `written.watched` to the in-memory aggregates of their
+    /// downsampling windows. A sample of a closed window marks that window for recomputation.
     fn observe(
         &mut self,
         store: &mut CoreStore,
@@ -210,8 +213,9 @@ impl Downsampler {
                 let slot = Slot(entry.slot);
                 let mut late_ns = (sample.ts_ns, sample.ts_ns);
 
-                // A delta at the boundary of two windows counts in one or the other, depending on
-                // its stored interval. So both windows are read from storage.
+                // A sample with delta temporality at the boundary of two windows counts in one or
+                // the other, depending on its stored interval. So both windows are read from
+                // storage.
                 let is_at_boundary = earliest_ns < sample.ts_ns
                     && windows.end_of(earliest_ns) < windows.end_of(sample.ts_ns);
                 let mut observed = match are_stored && !is_at_boundary {
@@ -243,8 +247,8 @@ impl Downsampler {
 
     /// Checks whether the windows of a stored late sample can still be recomputed, and counts the
     /// sample as too late if not. If it is not kept as a raw sample either, it is also reported as
-    /// rejected. An aggregator stores dropped samples like any others, so it rejects them only
-    /// here.
+    /// rejected. A dedicated aggregator stores the samples that a rule drops like any others, so it
+    /// rejects them only here.
     #[cold]
     fn check_late(
         &mut self,
@@ -266,13 +270,15 @@ impl Downsampler {
         }
     }
 
-    /// Marks the windows of a series to be reread, because some of its samples are deleted.
+    /// Marks the downsampling windows of a series to be read from storage instead of from their
+    /// aggregates in memory, because some of its samples are deleted.
     pub fn samples_are_deleted(&mut self, labels: &[u8]) {
         let Some(slot) = self.by_labels.get(&self.identity(labels)) else { return };
         self.levels.iter_mut().for_each(|windows| windows.mark_slot_dirty(Slot(*slot)));
     }
 
-    /// Finds the downsampler's entry for a sample whose series is not known by its ordinal.
+    /// Finds the downsampler's entry for a sample whose series number in storage the downsampler
+    /// does not know.
     ///
     /// If the series has not been matched against the rules yet, the sample is a native histogram.
     /// The series is matched only if the histogram is late, since it may then replace a float that
@@ -291,7 +297,8 @@ impl Downsampler {
         self.recognize(store, namespace, sample.series)
     }
 
-    /// Finds a tracked series whose ordinal an eviction has changed.
+    /// Finds the downsampler's entry by the labels of the series that storage numbers `series`, and
+    /// records that number in the entry. An eviction may have renumbered the series.
     #[cold]
     fn recognize(
         &mut self,
@@ -305,8 +312,8 @@ impl Downsampler {
         self.by_ordinal.get(series)
     }
 
-    /// Marks the closed windows of a series dirty, from the window of the first timestamp in
-    /// `range_ns` to that of the second.
+    /// Marks the closed downsampling windows of a series for recomputation, from the window of the
+    /// first timestamp in `range_ns` to that of the second.
     #[cold]
     pub(super) fn note_late(
         &mut self,
@@ -324,9 +331,9 @@ impl Downsampler {
         }
     }
 
-    /// Updates the tracked series to their new ordinals after an eviction in `namespace`. The old
-    /// ordinals must still be valid. An evicted series stays tracked by a copy of its labels, as
-    /// long as these copies fit into `room` bytes.
+    /// Updates the tracked series to their new numbers after an eviction has renumbered the series
+    /// of `namespace`. The old numbers must still be valid. An evicted series stays tracked by a
+    /// copy of its labels, as long as these copies fit into `room` bytes.
     pub fn follow_moves(&mut self, store: &CoreStore, namespace: NamespaceId, room: u64) {
         let Some(moved) = store.namespace(namespace) else { return };
         let is_source = self.config.source == Some(namespace);

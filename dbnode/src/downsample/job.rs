@@ -25,29 +25,29 @@ pub(super) const INCREASES_REMEMBER_NS: i64 = 7 * 24 * 3600 * 1_000_000_000;
 /// longer.
 const ROLLUPS_REMEMBER_NS: i64 = 5 * 60 * 1_000_000_000;
 
-/// How long a series' rate remembers the last window with a value.
+/// How long a gap in a series may be for a rate to still use the value from before the gap.
 pub(super) fn remembered_ns(resolution_ns: i64) -> i64 {
     REMEMBERED_NS.max(resolution_ns.saturating_mul(2))
 }
 
-/// Whether a sample is in the first millisecond of a second. A delta there may belong to the window
-/// that ends with it ([`m3_metric::deltas::counted_ms`]).
+/// Whether a sample is in the first millisecond of a second. A sample with delta temporality there
+/// may belong to the window that ends at that second ([`m3_metric::deltas::counted_ms`]).
 #[inline]
 pub(crate) const fn may_end_window(ts_ns: i64) -> bool {
     ts_ns.rem_euclid(NS_PER_S) < NS_PER_MS
 }
 
-/// The earliest time whose window a written sample may count in. A delta in the first millisecond
-/// of a second may count in the millisecond before. Deltas are recognized by their nanoseconds,
-/// which other samples do not have.
+/// The earliest time whose window a written sample may count in. A sample with delta temporality in
+/// the first millisecond of a second may count in the millisecond before. Deltas are recognized by
+/// their nanoseconds, which other samples do not have.
 #[inline]
 pub(crate) const fn earliest_counted_ns(ts_ns: i64) -> i64 {
     let is_at_end = may_end_window(ts_ns) && ts_ns % NS_PER_S != 0;
     if is_at_end { ts_ns.saturating_sub(NS_PER_MS) } else { ts_ns }
 }
 
-/// Extends the time range of some windows by one millisecond, since deltas in the millisecond after
-/// the last window may count in that window.
+/// Extends the time range of some windows by one millisecond, since samples with delta temporality
+/// in the millisecond after the last window may count in that window.
 #[must_use]
 pub const fn with_last_deltas((from_ns, to_ns): (i64, i64)) -> (i64, i64) {
     (from_ns, to_ns.saturating_add(NS_PER_MS))
@@ -125,8 +125,8 @@ pub struct RollupShare {
 record!(RollupShare { policy, rollup, windows });
 
 impl RollupShare {
-    /// Combines two lists of shares into one share for each rollup, in which the windows of
-    /// `earlier` precede those of `later`.
+    /// Combines two lists of partial rollup aggregates into one list with one entry for each
+    /// rollup. In each entry, the windows of `earlier` precede those of `later`.
     #[must_use]
     pub fn join(earlier: Vec<Self>, mut later: Vec<Self>) -> Vec<Self> {
         if earlier.is_empty() {
@@ -160,7 +160,7 @@ pub struct WindowShares {
 record!(WindowShares { shares, far });
 
 impl WindowJob {
-    /// A selector of all series that are needed; `None` if none is.
+    /// A selector of all series whose samples the job needs; `None` if it needs none.
     #[must_use]
     pub fn selector(&self, config: &Downsampling) -> Option<Vec<Matcher>> {
         let mut cover = Cover::default();
@@ -191,7 +191,8 @@ impl WindowJob {
         output.policy.resolution_ns == self.resolution.0
     }
 
-    /// The time range of the samples needed, inclusive.
+    /// The time range of the samples that the job reads in its pass with the lookback `look`,
+    /// inclusive.
     #[must_use]
     pub fn range_ns(&self, config: &Downsampling, look: Lookback) -> (i64, i64) {
         let back_ns = match look {
@@ -203,7 +204,8 @@ impl WindowJob {
         (self.before(first_ns, back_ns + self.resolution.0), self.reach_ns - 1)
     }
 
-    /// The earliest timestamp that this job reads with [`Lookback::Far`], under any rules.
+    /// The earliest timestamp that this job reads with the long lookback for rates
+    /// ([`Lookback::Far`]), under any rules.
     #[must_use]
     pub fn earliest_ns(&self) -> i64 {
         let back_ns = remembered_ns(self.resolution.0) + self.resolution.0;
@@ -219,7 +221,8 @@ impl WindowJob {
     }
 
     /// Removes the first windows from the job if their samples have expired, or if they are from
-    /// before downsampling moved here from an aggregator tier or from the storage nodes.
+    /// before this node took over downsampling, when that moved between the storage nodes and the
+    /// dedicated aggregators.
     pub fn keep_to(&mut self, config: &Downsampling, now_ns: i64) {
         let mut kept = config.kept_windows(self.resolution, config.recomputed_for(), now_ns);
         if !self.is_recompute {
@@ -235,15 +238,16 @@ impl WindowJob {
         self.rollups_first_ns = kept.rollups_ns.max(self.first_ns);
     }
 
-    /// The end of the first window that this side computes, after downsampling has moved between
-    /// the storage nodes and an aggregator tier.
+    /// The end of the first window that this node computes, after downsampling has moved to it from
+    /// the storage nodes or from the dedicated aggregators.
     const fn own_first_ns(&self, config: &Downsampling) -> i64 {
         let last_start_ns = self.before(config.window_starts.start, 1);
         last_start_ns.saturating_add(self.resolution.0).saturating_add(self.resolution.0)
     }
 
-    /// Whether this is the first job on the storage nodes after an aggregator tier was removed, and
-    /// rates need the last samples of dropped series, which only the tier has.
+    /// Whether this is the first job on the storage nodes after the dedicated aggregators were
+    /// removed, and rates need the last samples of series that a rule drops from raw storage. Only
+    /// the aggregators have these samples.
     #[must_use]
     pub fn takes_over_inputs(&self, config: &Downsampling) -> bool {
         let is_first = !self.is_recompute && self.first_ns == self.own_first_ns(config);
@@ -268,8 +272,8 @@ impl WindowJob {
     }
 }
 
-/// Merges the summary `part` into the window that ends at `end_ns`, or inserts that window.
-/// `windows` is sorted by the ends.
+/// Merges the aggregate `part` (count, sum and so on) into the window that ends at `end_ns`, or
+/// inserts that window. `windows` is sorted by the ends.
 #[inline]
 pub(super) fn merge_window(windows: &mut Vec<(i64, Summary)>, end_ns: i64, part: &Summary) {
     match windows.binary_search_by_key(&end_ns, |window| window.0) {

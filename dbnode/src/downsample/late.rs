@@ -54,7 +54,7 @@ impl WindowRun {
         span_ns.div_euclid(resolution_ns.max(1)).saturating_add(1).max(1).unsigned_abs()
     }
 
-    /// Extends the run to include `other` and the windows in between.
+    /// Extends this sequence of windows to include `other` and the windows in between.
     pub const fn merge(&mut self, other: &Self) {
         if other.first_ns < self.first_ns {
             self.first_ns = other.first_ns;
@@ -68,7 +68,8 @@ impl WindowRun {
         self.has_losses |= other.has_losses;
     }
 
-    /// The rest of the run, from the window that ends at `first_ns` on.
+    /// The rest of this sequence of windows, from the window that ends at `first_ns` on; `None` if
+    /// nothing is left.
     #[must_use]
     pub fn from(&self, first_ns: i64) -> Option<Self> {
         let left = Self { first_ns: self.first_ns.max(first_ns), ..*self };
@@ -126,7 +127,8 @@ pub(super) struct DirtyWindows {
     saved: u64,
 }
 
-/// The range that contains the window ending at `end_ns`.
+/// The key of the batch of consecutive windows, which are recomputed together, that contains the
+/// window ending at `end_ns`.
 fn range_key(level: u8, resolution_ns: i64, end_ns: i64) -> RangeKey {
     let length_ns = resolution_ns.saturating_mul(WINDOWS_AT_ONCE);
     let inside_ns = end_ns.saturating_sub(1);
@@ -134,7 +136,8 @@ fn range_key(level: u8, resolution_ns: i64, end_ns: i64) -> RangeKey {
 }
 
 impl DirtyWindows {
-    /// Records that samples of the series in `slot` have changed.
+    /// Records that samples of the series in `slot` have changed in the closed windows `extent`,
+    /// which must therefore be recomputed.
     pub(super) fn note(
         &mut self,
         (level, resolution_ns): (u8, i64),
@@ -165,7 +168,8 @@ impl DirtyWindows {
         }
     }
 
-    /// Warns, once per deletion, if `extent` has lost samples but its series cannot be listed.
+    /// Warns, once per deletion, if samples were deleted in the windows `extent` and there is no
+    /// room to record which series they belong to.
     fn note_unlisted(&mut self, extent: &WindowRun) {
         if extent.has_losses {
             self.warn_of_unlisted_losses();
@@ -186,7 +190,8 @@ impl DirtyWindows {
         self.loss_room = Some(bytes);
     }
 
-    /// Takes the memory to list one more series that loses samples, or warns that there is none.
+    /// Accounts for the memory to record one more series whose samples are being deleted. If too
+    /// little is left, warns and returns false.
     pub(super) fn admit_loss(&mut self, labels: &[u8]) -> bool {
         let Some(room) = self.loss_room else { return true };
         let left = room.checked_sub(LOSS_BYTES + LOSS_LABEL_COPIES * labels.len() as u64);
@@ -197,7 +202,8 @@ impl DirtyWindows {
         left.is_some()
     }
 
-    /// Records that samples of any series may have changed.
+    /// Records that samples of any series may have changed in the windows `extent`, which must
+    /// therefore be recomputed for all series.
     pub(super) fn mark_all_dirty(&mut self, level: u8, resolution_ns: i64, extent: WindowRun) {
         self.record(resolution_ns, &extent);
         let count = self.long.iter().filter(|(other, _)| *other == level).count();
@@ -212,9 +218,10 @@ impl DirtyWindows {
         }
     }
 
-    /// Extends the range at `key` by `extent`, and returns the range. If that would exceed the
-    /// number of ranges, marks `extent` dirty for all series and returns `None`. `is_needed`
-    /// overrides the limit, for a series that lost samples and must be listed.
+    /// Adds the windows `extent` to the batch of windows to recompute at `key`, and returns the
+    /// batch. If that would exceed the limit on batches, marks `extent` for recomputation for all
+    /// series and returns `None`. `is_needed` overrides the limit, for a series with deleted
+    /// samples, which must be recorded individually.
     fn range(
         &mut self,
         key: RangeKey,
@@ -242,7 +249,7 @@ impl DirtyWindows {
         Some(range)
     }
 
-    /// The earliest range that is due for recomputation.
+    /// The earliest batch of windows that is due for recomputation.
     #[must_use]
     pub(super) fn due(&self, resolution_ns: impl Fn(u8) -> i64, now_ns: i64) -> Option<RangeKey> {
         let is_due = |range: &DirtyRange| {
@@ -258,8 +265,9 @@ impl DirtyWindows {
         due.map(|(key, _)| *key).into_iter().chain(self.long.iter().map(long)).min()
     }
 
-    /// Takes the range `key` for recomputation, including the parts of long spans that begin in it.
-    /// The caller must then call [`Self::end`] or [`Self::give_back`].
+    /// Takes the batch of windows `key` for recomputation. That includes the batch's part of the
+    /// longer spans that are to be recomputed for all series and begin in it. The caller must then
+    /// call [`Self::end`] or [`Self::give_back`].
     pub(super) fn take(&mut self, key: RangeKey, resolution_ns: i64, closed_ns: i64) {
         self.give_back();
         let next_ns = key.start_ns.saturating_add(resolution_ns * (WINDOWS_AT_ONCE + 1));
@@ -293,14 +301,14 @@ impl DirtyWindows {
         self.taken = taken.map(|range| (key, range));
     }
 
-    /// The range that is being recomputed.
+    /// The batch of windows that is being recomputed.
     #[must_use]
     pub(super) fn taken(&self) -> Option<&DirtyRange> {
         self.taken.as_ref().map(|(_, range)| range)
     }
 
-    /// Finishes the taken range, which was recomputed up to the window that ends at `until_ns`. Its
-    /// later windows stay dirty if they are closed.
+    /// Finishes the batch of windows from [`Self::take`], which was recomputed up to the window
+    /// that ends at `until_ns`. Its later windows remain to be recomputed if they are closed.
     pub(super) fn end(&mut self, resolution_ns: i64, until_ns: i64, closed_ns: i64) {
         let Some((key, range)) = self.taken.take() else { return };
         let next_ns = until_ns.saturating_add(resolution_ns);
@@ -322,7 +330,8 @@ impl DirtyWindows {
         }
     }
 
-    /// Puts back a range whose recomputation failed.
+    /// Puts the batch of windows from [`Self::take`] back, if there is one, since its recomputation
+    /// has failed.
     pub(super) fn give_back(&mut self) {
         let Some((key, range)) = self.taken.take() else { return };
         let now_ns = range.noted_ns.1;
@@ -340,14 +349,15 @@ impl DirtyWindows {
         self.series += known.series.len() - before;
     }
 
-    /// Pauses recomputation for a deletion, until [`Self::release`].
+    /// Pauses the recomputation of windows while samples are being deleted, until
+    /// [`Self::release`].
     pub(super) const fn hold(&mut self) {
         self.held.0 += 1;
         self.has_unlisted_losses = false;
     }
 
-    /// Ends the pause for a deletion on this core. Recomputation resumes only a few seconds later,
-    /// since other cores may still be deleting.
+    /// Ends the pause that [`Self::hold`] began, once this core has deleted its samples.
+    /// Recomputation resumes only a few seconds later, since other cores may still be deleting.
     pub(super) const fn release(&mut self, now_ns: i64) {
         self.held = (self.held.0.saturating_sub(1), now_ns.saturating_add(QUIET_NS));
     }
@@ -359,7 +369,8 @@ impl DirtyWindows {
         self.held.0 > 0 || (until_ns.saturating_sub(QUIET_NS)..until_ns).contains(&now_ns)
     }
 
-    /// Whether the series in `slot` has lost samples whose windows are not recomputed yet.
+    /// Whether the series in `slot` has had samples deleted, and their windows are not recomputed
+    /// yet.
     pub(super) fn has_losses(&self, slot: u32) -> bool {
         let word = self.slots.get(slot as usize / 64).copied().unwrap_or_default();
         let mut ranges = self.ranges.values().chain(self.taken());
@@ -367,8 +378,8 @@ impl DirtyWindows {
             && ranges.any(|range| range.series.get(&slot).is_some_and(|one| one.has_losses))
     }
 
-    /// Forgets the series in `slot`, which is about to be freed or reused. Its dirty windows become
-    /// dirty for all series.
+    /// Forgets the series in `slot`, which is about to be freed or reused. The windows that were to
+    /// be recomputed for it will be recomputed for all series.
     pub(super) fn forget(&mut self, slot: u32) {
         let word = slot as usize / 64;
         let bit = 1 << (slot % 64);
@@ -385,14 +396,14 @@ impl DirtyWindows {
         }
     }
 
-    /// About how many windows are dirty for all series, as those of a backfill are.
+    /// About how many windows must be recomputed for all series, as those of a backfill are.
     pub(super) fn of_all_series(&self, resolution_ns: impl Fn(u8) -> i64) -> u64 {
         let long = self.long.iter().map(|(level, run)| run.count(resolution_ns(*level)));
         let ranges = self.ranges.values().chain(self.taken()).filter(|of| of.every.is_some());
         long.sum::<u64>() + ranges.count() as u64 * WINDOWS_AT_ONCE.unsigned_abs()
     }
 
-    /// A time before which no window is dirty.
+    /// A time before which no window has to be recomputed.
     pub(super) fn first_ns(&self, resolution_ns: impl Fn(u8) -> i64) -> i64 {
         let keys = self.ranges.keys().take(1).chain(self.taken.iter().map(|(key, _)| key));
         let long =
@@ -406,7 +417,7 @@ impl DirtyWindows {
         self.ranges.is_empty() && self.long.is_empty() && self.taken.is_none()
     }
 
-    /// The number of dirty windows, and since when the oldest has been waiting.
+    /// The number of windows to recompute, and since when the oldest has been waiting.
     #[must_use]
     pub(super) fn waiting(&self, resolution_ns: impl Fn(u8) -> i64) -> (u64, Option<i64>) {
         let count = |level: u8, extent: &WindowRun| extent.count(resolution_ns(level));
@@ -420,15 +431,17 @@ impl DirtyWindows {
 }
 
 impl DirtyRange {
-    /// Removes the entry of the series in `slot`, and marks its windows dirty for all series
-    /// instead. Returns whether there was an entry.
+    /// Removes the entry of the series in `slot`, and marks its windows to be recomputed for all
+    /// series instead. Returns whether there was an entry.
     fn forget(&mut self, slot: u32) -> bool {
         let Some(extent) = self.series.remove(&slot) else { return false };
         self.every.get_or_insert(extent).merge(&extent);
         true
     }
 
-    /// Makes the range cover all series, and returns how many entries that drops.
+    /// Marks `extent`, and the windows of the series listed in this batch, to be recomputed for all
+    /// series. Drops the entries of single series, except those with deleted samples, and returns
+    /// how many it has dropped.
     fn cover_all_series(&mut self, extent: WindowRun) -> usize {
         if let Some(every) = &mut self.every {
             every.merge(&extent);
@@ -444,7 +457,8 @@ impl DirtyRange {
 }
 
 impl DirtyWindows {
-    /// Records that a late sample with this timestamp is about to be stored.
+    /// Adds the timestamp of a late sample, which is about to be stored, to the time spans that are
+    /// saved on disk and recomputed after a crash.
     pub(super) fn expect(&mut self, ts_ns: i64) {
         if !self.recorded.covers(ts_ns, ts_ns.saturating_add(1)) {
             self.recorded.add(ts_ns, ts_ns.saturating_add(1));
@@ -464,13 +478,15 @@ impl DirtyWindows {
         self.changes += u64::from(extent.has_losses);
     }
 
-    /// Whether something has to be written to disk before a write is acknowledged.
+    /// Whether the list of windows to recompute has changed, and has to be written to disk before a
+    /// write is acknowledged.
     #[must_use]
     pub(super) const fn needs_saving(&self) -> bool {
         self.changes != self.saved
     }
 
-    /// The spans to persist, and their version for [`Self::set_saved`].
+    /// The time spans to recompute, which must be saved on disk, and their version for
+    /// [`Self::set_saved`].
     #[must_use]
     pub(super) const fn to_save(&self) -> (&Spans, u64) {
         (&self.recorded, self.changes)
@@ -481,14 +497,16 @@ impl DirtyWindows {
         self.saved = saved;
     }
 
-    /// Persists the changed series by their labels from now on, unless there are too many.
+    /// From now on, saves the series whose windows must be recomputed by their labels, unless there
+    /// are too many. Otherwise only time spans are saved, which apply to all series.
     pub(super) fn name_series(&mut self) {
         self.names_series = self.series <= NAMED_MAX;
         self.changes += u64::from(!self.is_empty());
     }
 
-    /// The slots of the series that are persisted by their labels, each with its changed time
-    /// range. These are the series that lost samples, and at shutdown all changed series.
+    /// The slots of the series that are saved on disk by their labels for recomputation, each with
+    /// the time range of its changed samples. These are the series with deleted samples, and at
+    /// shutdown all changed series.
     pub(super) fn losses(&self, resolution_ns: impl Fn(u8) -> i64) -> Vec<(u32, (i64, i64))> {
         let mut named = Vec::new();
         let taken = self.taken.iter().map(|(key, range)| (key, range));
@@ -501,8 +519,8 @@ impl DirtyWindows {
                     let known = losses.entry(*slot).or_insert((from_ns, to_ns));
                     *known = (known.0.min(from_ns), known.1.max(to_ns));
                 } else if self.names_series {
-                    // Add 1 ns: a restart reads this entry as a loss, and a loss at the very start
-                    // of a window would also mark the previous window dirty.
+                    // Add 1 ns: a restart reads this entry as a deletion, and a deletion at the
+                    // very start of a window would also mark the previous window dirty.
                     named.push((*slot, (from_ns + 1, to_ns)));
                 }
             }
@@ -511,7 +529,8 @@ impl DirtyWindows {
         losses.into_iter().chain(named).collect()
     }
 
-    /// Removes recomputed windows from the spans to persist.
+    /// Removes recomputed windows from the time spans that are saved on disk for recomputation
+    /// after a restart.
     pub(super) fn forget_recomputed(&mut self, resolution_ns: impl Fn(u8) -> i64) {
         let mut spans = Spans::default();
         let taken = self.taken.iter().map(|(key, range)| (key, range));

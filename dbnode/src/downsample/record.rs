@@ -109,18 +109,21 @@ impl Downsampler {
         closed.max().unwrap_or(i64::MIN)
     }
 
-    /// Marks these timestamps to be persisted as dirty, before their late samples are stored.
+    /// Adds the timestamps of late samples, before these are stored, to the time spans that are
+    /// saved on disk and downsampled again after a crash.
     pub fn expect_late(&mut self, times_ns: impl Iterator<Item = i64>) {
         times_ns.for_each(|ts_ns| self.late.expect(ts_ns));
     }
 
-    /// Whether something has to be written to disk before a write is acknowledged.
+    /// Whether the list of windows to recompute has changed, and has to be written to disk before a
+    /// write is acknowledged.
     #[must_use]
     pub const fn needs_saving(&self) -> bool {
         self.late.needs_saving()
     }
 
-    /// The record to persist, and its version for [`Self::set_saved`].
+    /// The time spans and series to downsample again, which must be saved on disk, and its version
+    /// for [`Self::set_saved`].
     #[must_use]
     pub fn to_save(&self, store: &CoreStore) -> (DirtyRecord, u64) {
         let (spans, number) = self.late.to_save();
@@ -137,20 +140,20 @@ impl Downsampler {
         self.late.set_saved(number);
     }
 
-    /// Removes recomputed windows from the record to persist.
+    /// Removes recomputed windows from the list of windows to recompute that is saved on disk.
     pub fn forget_recomputed(&mut self) {
         let resolution_ns = self.resolution_ns();
         self.late.forget_recomputed(resolution_ns);
     }
 
-    /// For shutdown: makes the record to persist list the changed series by their labels, instead
-    /// of time spans that apply to all series.
+    /// For shutdown: makes the saved list of windows to recompute identify the changed series by
+    /// their labels, instead of time spans that apply to all series.
     pub fn name_changed_series(&mut self) {
         self.late.name_series();
         self.forget_recomputed();
     }
 
-    /// Loads the dirty windows of an earlier run.
+    /// Loads the windows that were still to be recomputed when the node last stopped.
     pub fn restore_late(&mut self, record: &DirtyRecord, now_ns: i64) {
         record.spans.iter().for_each(|(from_ns, to_ns)| self.mark_all_dirty(*from_ns, *to_ns));
         for ((from_ns, to_ns), labels) in &record.losses {
@@ -158,7 +161,8 @@ impl Downsampler {
         }
     }
 
-    /// Records that a series loses samples between two instants, both included.
+    /// Records that the samples of a series between two instants, both included, are being deleted,
+    /// so that their windows are recomputed.
     pub fn note_loss(&mut self, labels: &[u8], (from_ns, to_ns): (i64, i64), now_ns: i64) {
         if !self.has_room_for_loss(labels) {
             self.samples_are_deleted(labels);
@@ -187,8 +191,8 @@ impl Downsampler {
         }
     }
 
-    /// Limits the memory for listing series that lose samples from now on. Beyond the limit only
-    /// their time spans are kept, which apply to all series.
+    /// Limits the memory for recording further series whose samples are being deleted. Beyond the
+    /// limit only the time spans are kept, and are recomputed for all series.
     pub const fn set_loss_room(&mut self, bytes: u64) {
         self.late.set_loss_room(bytes);
     }
@@ -200,7 +204,8 @@ impl Downsampler {
             || self.late.admit_loss(labels)
     }
 
-    /// Marks the windows of samples from another replica dirty. Their labels are in `buffer`.
+    /// Marks the downsampling windows of `samples`, which were copied from another replica, to be
+    /// computed from storage. The labels of the samples are in `buffer`.
     pub fn note_pulled(&mut self, samples: &[Sample], buffer: &[u8], now_ns: i64) {
         for same in samples.chunk_by(|a, b| a.series == b.series) {
             let Some(slot) = self.slot_for(same[0].series.labels_in(buffer)) else { continue };
@@ -223,8 +228,8 @@ impl Downsampler {
         }
     }
 
-    /// The slot of a series that may not have been written recently; `None` if no rule applies to
-    /// it.
+    /// The index of the downsampler's entry for a series, which is created if the series has not
+    /// been written recently; `None` if no rule applies to the series.
     fn slot_for(&mut self, labels: &[u8]) -> Option<u32> {
         let identity = self.identity(labels);
         let known = self.by_labels.get(&identity).copied();
@@ -242,12 +247,13 @@ impl Downsampler {
         Some(slot)
     }
 
-    /// Pauses recomputation for a deletion, until [`Self::release_hold`].
+    /// Pauses the recomputation of windows while samples are being deleted, until
+    /// [`Self::release_hold`].
     pub const fn hold(&mut self) {
         self.late.hold();
     }
 
-    /// Ends the pause for a deletion on this core.
+    /// Ends the pause that [`Self::hold`] began, once this core has deleted its samples.
     pub const fn release_hold(&mut self, now_ns: i64) {
         self.late.release(now_ns);
     }

@@ -76,7 +76,8 @@ fn job(first: i64, last: i64) -> WindowJob {
     }
 }
 
-/// Adds the rollups of `shares` to `out`, and all of `out` to `values`.
+/// Computes the rollups from their partial aggregates `shares` and adds them to `out`. Then adds
+/// all of `out` to `values`.
 fn combine(
     (config, job): (&Downsampling, &WindowJob),
     shares: &[RollupShare],
@@ -142,7 +143,7 @@ impl Node {
         self.downsampler.end_review(self.downsampler.pending_review().unwrap(), self.newest_ns);
     }
 
-    /// Forgets idle series, as after each window.
+    /// Forgets idle series, as a node does after each window.
     fn sweep(&mut self, now_ns: i64) -> Vec<u32> {
         std::iter::from_fn(|| self.downsampler.forget_idle(now_ns)).flatten().collect()
     }
@@ -204,7 +205,8 @@ impl Node {
         out
     }
 
-    /// Feeds `builder` the stored series that match `matchers` and whose ordinals `serves` accepts.
+    /// Feeds `builder` the stored series that match `matchers` and whose series numbers `serves`
+    /// accepts.
     fn read(
         &mut self,
         builder: &mut WindowBuilder<'_>,

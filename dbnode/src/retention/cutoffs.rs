@@ -38,7 +38,8 @@ impl Cutoffs {
         Self { retentions, now_ns, step: Span(1), lacks_windows: false, selectors: OnceCell::new() }
     }
 
-    /// Cutoffs that move by whole blocks, so that replicas agree on them nearly all the time.
+    /// Rounds the cutoffs, before which samples are expired, down to multiples of `block`, so that
+    /// replicas agree on them nearly all the time.
     #[must_use]
     pub fn by_blocks(self, block: Span) -> Self {
         Self { step: block, ..self }
@@ -71,13 +72,14 @@ impl Cutoffs {
         })
     }
 
-    /// The cutoff of the series with these canonical labels.
+    /// The oldest timestamp that retention keeps of the series with these encoded labels.
     #[must_use]
     pub fn of(&self, labels: &[u8]) -> i64 {
         self.of_class(self.retentions.policy.class_of(labels))
     }
 
-    /// The latest cutoff of the rules that downsample, and that may match a series of `selector`.
+    /// The latest cutoff (oldest retained timestamp) among the retention rules that downsample, and
+    /// that may match a series of `selector`.
     #[must_use]
     pub fn downsampled_before(&self, selector: &[Matcher]) -> Option<i64> {
         let value_of = |name: &str| required_value(selector, name);
@@ -86,7 +88,8 @@ impl Cutoffs {
         matching.map(|(index, _)| self.of_class(Class::Rule(index))).max()
     }
 
-    /// The latest cutoff of the rules and tenants that may match a series of `selector`.
+    /// The latest cutoff (oldest retained timestamp) among the retention rules and tenants that may
+    /// match a series of `selector`.
     #[must_use]
     pub fn latest_of(&self, selector: &[Matcher]) -> Option<i64> {
         let Policy { rules, tenants } = &*self.retentions.policy;
@@ -99,13 +102,14 @@ impl Cutoffs {
         matching.map(|rule| self.of_span(rule.keep)).chain(of_tenant).max()
     }
 
-    /// The latest cutoff of any series. No sample from this time on is hidden.
+    /// The oldest timestamp that the shortest retention keeps. No sample from this time on is
+    /// expired.
     #[must_use]
     pub fn latest(&self) -> i64 {
         self.of_span(self.retentions.shortest())
     }
 
-    /// Removes the hidden samples of a series.
+    /// Removes from `runs` the samples that are past the retention of the series with `labels`.
     pub fn hide(&self, labels: &[u8], runs: &mut Runs) {
         runs.finalize();
         if runs.times().first().is_some_and(|first_ns| *first_ns < self.latest()) {
@@ -114,8 +118,8 @@ impl Cutoffs {
         }
     }
 
-    /// A hash that changes whenever the set of hidden samples in a time range changes. Zero if
-    /// nothing in the range is hidden.
+    /// A hash that changes whenever the set of samples that the retention policy hides in a time
+    /// range changes. Zero if it hides nothing in the range.
     #[must_use]
     pub fn signature(&self, (first_ns, last_ns): (i64, i64)) -> u32 {
         let Retentions { spans, digest, base, .. } = &*self.retentions;
@@ -142,7 +146,8 @@ impl Cutoffs {
         Ok(groups.remove(&true).unwrap_or_default())
     }
 
-    /// Groups the `rows` (series) of a block file by the value that `key` returns for their cutoff.
+    /// Groups the `rows` (series) of a block file by the value that `key` returns for their cutoff:
+    /// the oldest timestamp that the series' retention keeps.
     pub fn rows_by<K: Ord + Copy>(
         &self,
         table: &LabelTable,
@@ -173,9 +178,9 @@ impl Cutoffs {
         Ok(expired.fold(Postings::default(), |all, more| all.or(&more)))
     }
 
-    /// Groups the series in `rest` by the value that `key` returns for their cutoff. It takes one
-    /// `search` for each rule, and one for all tenants with the same key. `values` lists the values
-    /// of a label among some series.
+    /// Groups the series in `rest` by the value that `key` returns for their cutoff: the oldest
+    /// timestamp that the series' retention keeps. It takes one `search` for each rule, and one for
+    /// all tenants with the same key. `values` lists the values of a label among some series.
     fn group<K: Ord + Copy>(
         &self,
         mut rest: Postings,

@@ -81,7 +81,7 @@ pub struct SizeReport {
 }
 
 impl SizeReport {
-    /// Whether a new limit with this effect has to be confirmed.
+    /// Whether a new `retentionSize` deletes so much that the operator has to confirm it.
     #[must_use]
     pub const fn needs_force(&self) -> bool {
         self.deleted_percent > 50 || self.deletes_far_more
@@ -121,8 +121,9 @@ impl DiskUsage {
         self.namespaces.iter().map(NamespaceUsage::compacted_bytes).max().unwrap_or(0)
     }
 
-    /// Chooses the blocks to delete so that the node fits into `limit_bytes`. Hidden blocks go
-    /// first, then blocks of raw samples, then aggregated blocks, each kind oldest first.
+    /// Chooses the blocks to delete so that the node fits into `limit_bytes`. Blocks that are past
+    /// their retention, and so hidden from queries, go first, then blocks of raw samples, then
+    /// aggregated blocks, each kind oldest first.
     ///
     /// `awaited_bytes` may yet be freed by other means. No visible block is deleted for these
     /// bytes.
@@ -214,8 +215,9 @@ impl NamespaceUsage {
     }
 
     /// The size of the largest block whose files are still being compacted. The candidates are the
-    /// newest block, the block directly before it, and blocks in the future. A merged period counts
-    /// with the size of its average block, since merges have their own reserved space.
+    /// newest block, the block directly before it, and blocks in the future. A file that several
+    /// old blocks were merged into counts with the size of its average block, since such merges
+    /// have their own reserved space.
     fn compacted_bytes(&self) -> u64 {
         let mut begun = self.blocks.keys().rev().filter(|(_, first_ns)| *first_ns <= self.now_ns);
         let from_ns = begun.next().map_or(i64::MIN, |(_, first_ns)| first_ns.saturating_sub(1));
@@ -223,7 +225,8 @@ impl NamespaceUsage {
         newest.map(|(block, bytes)| bytes / self.blocks_in(*block)).max().unwrap_or(0)
     }
 
-    /// How many blocks a key of [`Self::blocks`] stands for: several if it is a period.
+    /// How many blocks a key of [`Self::blocks`] stands for: several if consecutive blocks were
+    /// merged into one file.
     fn blocks_in(&self, (last_ns, first_ns): (i64, i64)) -> u64 {
         (last_ns.abs_diff(first_ns).saturating_add(1) / self.block.0.unsigned_abs()).max(1)
     }
@@ -232,7 +235,7 @@ impl NamespaceUsage {
     /// plus `free_bytes`. For example, 10 GiB at 1 GiB a day give 10 days.
     ///
     /// The rate comes from complete blocks only. That excludes the newest block, blocks in the
-    /// future, unflushed blocks, and hidden blocks, which may be half removed.
+    /// future, unflushed blocks, and expired blocks, which may be half removed.
     fn effective_seconds(&self, cutoff_ns: Option<i64>, free_bytes: u64) -> Option<u64> {
         let mut kept = self.blocks.range((cutoff_ns.unwrap_or(i64::MIN), i64::MIN)..);
         let space = kept.clone().map(|(_, bytes)| bytes).sum::<u64>() + free_bytes;
@@ -283,7 +286,8 @@ mod tests {
         assert_eq!(usage.plan_awaiting(119, 0).lost_bytes, 100);
     }
 
-    /// The ten blocks, with some of them merged.
+    /// The disk usage of the ten blocks of [`namespace`], with those in `blocks` merged into one
+    /// file.
     fn with_period(blocks: std::ops::Range<i64>) -> DiskUsage {
         let mut raw = namespace(0, 0);
         raw.blocks.retain(|(_, first_ns), _| !blocks.contains(&(first_ns / NS_PER_S)));

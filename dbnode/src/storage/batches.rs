@@ -21,20 +21,21 @@ pub(super) struct Batches {
 }
 
 impl Batches {
-    /// Takes one core's share of the node's `memory_limit` in bytes. 0 means no limit.
+    /// Limits the samples that one core's queries load from block files at a time. The limit is a
+    /// fraction of the node's `memory_limit` in bytes, where 0 means no limit.
     pub(super) fn new(memory_limit: u64, cores: u16) -> Self {
         let capacity =
             Share::ReadBatches.of_or_unlimited(memory_limit) / SAMPLE_BYTES / u64::from(cores);
         Self { capacity: capacity.max(2 * SAMPLES_MIN), samples: Cell::new(0) }
     }
 
-    /// How many samples the next batch may have.
+    /// How many samples the next batch that a query loads from block files may have.
     pub(super) fn samples_max(&self) -> u64 {
         let alone = SAMPLES_MAX.min(self.capacity / 2);
         (self.capacity.saturating_sub(self.samples.get()) / 2).clamp(alone / SHRINK_MAX, alone)
     }
 
-    /// The memory of the batches that are loaded.
+    /// The memory of the samples that this core's queries have currently loaded from block files.
     pub(super) const fn bytes(&self) -> u64 {
         self.samples.get() * SAMPLE_BYTES
     }

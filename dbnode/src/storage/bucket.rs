@@ -126,14 +126,16 @@ impl DbNode {
         }
     }
 
-    /// The position in write order for a new stub: that of the last file that this core has begun.
+    /// The position in write order for a new stub (the local index of an object in the bucket):
+    /// that of the last file that this core has begun.
     #[must_use]
     pub fn last_volume(&self) -> Volume {
         let last = self.flusher.last_file();
         Volume::of_stub(last.epoch, last.number)
     }
 
-    /// Reserves the file numbers `numbers` for stubs, so that later flushes use higher numbers.
+    /// Reserves the file numbers `numbers` for stubs (local indexes of objects in the bucket), so
+    /// that later flushes use higher numbers.
     ///
     /// Returns false if the core has used one of these numbers already, or if a running flush,
     /// which has a lower number, is writing samples of the period that is being uploaded.
@@ -151,7 +153,8 @@ impl DbNode {
     }
 
     /// Runs a bucket job, such as an upload, on files that this core is responsible for. If the job
-    /// writes a stub, the stub is added to the register of files that startup must find.
+    /// writes a stub (the local index of an object), the stub is added to the durable list of files
+    /// that must exist at startup.
     #[boxed]
     pub async fn run_job(&self, assignment: &Assignment) -> Result<Outcome, BucketError> {
         let blocks = self.state.store.borrow().blocks_dir().to_owned();
@@ -175,8 +178,8 @@ impl DbNode {
         Ok(outcome)
     }
 
-    /// Makes the stub that a job has written visible to this core's reads, if the stub covers
-    /// shards of this core.
+    /// Makes the stub (local index of an object) that a bucket job has written visible to this
+    /// core's reads, if the stub covers shards of this core.
     pub fn add_stub(&self, assignment: &Assignment, stub: FinishedFile) {
         let namespace = assignment.inventory.namespace;
         if !stub.name.part.concerns(self.state.core, self.state.shared.shards) {
@@ -192,7 +195,8 @@ impl DbNode {
         }
     }
 
-    /// Switches to the files that a job has written, and returns once no query reads the old ones.
+    /// Switches to the files that a bucket job has rewritten, and returns once no query reads the
+    /// old ones.
     #[boxed]
     pub async fn replace_files(&self, namespace: NamespaceId, files: &[RewrittenFile]) {
         // Where samples have moved between local files and objects, cached digests are outdated.

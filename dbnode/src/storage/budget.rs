@@ -52,13 +52,13 @@ pub(super) enum ObjectUse<'a> {
 }
 
 impl Scanner {
-    /// The budget of a read for background work, such as downsampling or repair.
+    /// The time slices and limits of a read for background work, such as downsampling or repair.
     pub(super) async fn read_budget(&self, deadline: Monotonic) -> ReadBudget<'_> {
         self.begin_read(Some(&QueryOwner::internal()), deadline).await
     }
 
-    /// The budget of a client's read. Its time slices count toward the share of the client's
-    /// tenant.
+    /// The time slices and limits of a client's read. The slices count toward the CPU time of the
+    /// client's tenant, by which the core schedules queries fairly.
     pub(super) async fn budget_of<R: Request>(&self, pending: &CoreRequest<R>) -> ReadBudget<'_> {
         let budget = self.begin_read(pending.owner(), pending.deadline()).await;
         ReadBudget {
@@ -127,7 +127,8 @@ impl<'a> ReadBudget<'a> {
         self.checks_memory = false;
     }
 
-    /// Charges work equivalent to reading `samples` samples.
+    /// Counts work equivalent to reading `samples` samples, which brings the next check of the
+    /// deadline and the time slice closer.
     pub(super) const fn spend(&mut self, samples: usize) {
         self.samples = self.samples.saturating_add(samples);
     }
@@ -169,8 +170,8 @@ impl<'a> ReadBudget<'a> {
         Ok(())
     }
 
-    /// Runs a computation that pauses by [`slices`]. At each pause it checks the deadline, and
-    /// yields if the time slice is used up.
+    /// Runs a computation that offers to pause at regular points ([`slices`]). At each pause it
+    /// checks the deadline, and yields if the time slice is used up.
     pub(super) async fn run<F: Future>(&mut self, work: F) -> Result<F::Output, FetchError> {
         let mut work = pin!(work);
         loop {

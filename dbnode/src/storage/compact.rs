@@ -328,8 +328,8 @@ impl Compactor {
         compact::merge(helper, shards, namespace, dir, &list, files, has_room).await
     }
 
-    /// Rewrites a stub so that it hides the shards that this node has given up, and the `expired`
-    /// series (rows). The object in the bucket does not change.
+    /// Rewrites a stub (the local index of an object) so that it hides the shards that this node no
+    /// longer serves, and the `expired` series (rows). The object in the bucket does not change.
     async fn rewrite_stub(
         &self,
         dir: &Path,

@@ -149,7 +149,8 @@ impl Digests {
         Ok(digests)
     }
 
-    /// The series in a range whose digests are not in the sorted list `theirs`.
+    /// The series in a range whose digests are not in `theirs`, the sorted digests of another
+    /// replica.
     #[boxed]
     pub async fn differing_series(
         &self,
@@ -216,8 +217,9 @@ struct MissingSamples {
 }
 
 impl MissingSamples {
-    /// Merges the samples of `theirs` from `from_ns` on with `own`. Adds each resulting sample to
-    /// the batch if `own` lacks it or has another value or stamp.
+    /// Merges another replica's samples of a series (`theirs`), from `from_ns` on, with this node's
+    /// (`own`). Adds each resulting sample to the batch if `own` lacks it or has another value or
+    /// stamp.
     fn add(
         &mut self,
         theirs: &PackedEntry<'_>,
@@ -262,8 +264,8 @@ struct Point<'a> {
 }
 
 impl Point<'_> {
-    /// Whether two samples with the same timestamp have the same value, stamp and histogram.
-    /// Histograms are compared as bytes, since their sums may be NaN.
+    /// Whether two samples with the same timestamp have the same value, write time (`stamp_ms`) and
+    /// histogram. Histograms are compared as bytes, since their sums may be NaN.
     fn is_same(&self, other: &Self) -> bool {
         let bytes = |histogram: &Histogram| {
             let mut bytes = Vec::new();

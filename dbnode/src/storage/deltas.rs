@@ -18,8 +18,9 @@ use m3_query::sum_of_deltas;
 use m3_shard::ReadBuffer;
 
 impl Scanner {
-    /// Returns `reach`, extended into the past if the selectors match a delta series there. A query
-    /// needs that, because a delta series with earlier points and none in the range counts as zero.
+    /// Returns the time range `reach`, extended into the past if the selectors match a series with
+    /// delta temporality there. A query needs that, because such a series with earlier samples and
+    /// none in the range counts as zero.
     ///
     /// In a namespace without deltas this costs one lookup in memory, and one cached lookup in each
     /// file of the earlier time.
@@ -55,7 +56,8 @@ impl Scanner {
         Ok(reach)
     }
 
-    /// False if a namespace has no deltas in memory, and none in the files of a range.
+    /// False if a namespace has no series with delta temporality in memory, and none in the files
+    /// of a range.
     async fn may_have_deltas(
         &self,
         namespace: NamespaceId,
@@ -79,7 +81,7 @@ impl Scanner {
         Ok(false)
     }
 
-    /// Whether any of the series `found` by a search is a delta series.
+    /// Whether any of the series `found` by a search has delta temporality.
     pub(super) fn has_found_deltas(&self, namespace: NamespaceId, found: &Matches) -> bool {
         let in_memory = self.state.with(namespace, |store| store.search_all_time(&self.deltas));
         in_memory.is_some_and(|all| !all.and(&found.memory).is_empty())
@@ -90,7 +92,8 @@ impl Scanner {
     }
 }
 
-/// Copies the points of a series of deltas before [`finish`] adds them up.
+/// Copies the stored samples of a series with delta temporality to `points`, before [`finish`] adds
+/// up those of each millisecond.
 pub(super) fn copy_points(buffer: &mut ReadBuffer, points: &mut Vec<DeltaPoint>) {
     buffer.runs.finalize();
     let runs = &buffer.runs;
@@ -103,8 +106,8 @@ pub(super) fn copy_points(buffer: &mut ReadBuffer, points: &mut Vec<DeltaPoint>)
     }
 }
 
-/// Like [`ReadBuffer::finish`], but a series of deltas gets the sum of each millisecond. Returns
-/// whether floats were added up.
+/// Like [`ReadBuffer::finish`], but for a series with delta temporality the samples of each
+/// millisecond are added up. Returns whether floats were added up.
 #[inline]
 pub(super) fn finish(buffer: &mut ReadBuffer, is_delta: impl Fn() -> bool) -> bool {
     if buffer.runs.histograms().len() > 1 && is_delta() {
@@ -146,8 +149,8 @@ fn sum_floats(buffer: &mut ReadBuffer) {
     }
 }
 
-/// Gives the sum of each millisecond the longest interval of the points that were added up. For
-/// deltas, `start_ms` holds the length of the interval.
+/// Gives the sum of each millisecond the longest interval of the samples that were added up. For
+/// samples with delta temporality, `start_ms` holds the length of the interval.
 #[cold]
 fn keep_longest_intervals(buffer: &mut ReadBuffer) {
     let ReadBuffer { runs, details, .. } = buffer;

@@ -40,7 +40,8 @@ pub(super) struct Evicted {
 }
 
 impl FlushManager {
-    /// Starts evicting series without samples. Must be called before the flush starts.
+    /// Starts evicting from memory the series whose samples are all in block files. Must be called
+    /// before the flush starts.
     pub(super) async fn evict_series(&self, threshold: Threshold) -> Evicted {
         debug_assert!(!self.is_writing(), "series do not move during a flush");
 
@@ -93,9 +94,9 @@ impl FlushManager {
         is_due.then_some((all, unused))
     }
 
-    /// Reserves `bytes` for copying the series that stay, which are in memory twice until the next
-    /// flush has ended. A small copy may exceed the memory limit, since only an eviction can bring
-    /// the node below the limit again.
+    /// Reserves `bytes` for copying the series that survive an eviction, which are in memory twice
+    /// until the next flush has ended. A small copy may exceed the memory limit, since only an
+    /// eviction can bring the node below the limit again.
     fn reserve_to_move(&self, bytes: u64) -> Option<MemoryReservation> {
         let memory = &self.state.shared.memory;
         if bytes <= self.few_series_bytes() {
@@ -137,8 +138,8 @@ impl FlushManager {
         Some(unused)
     }
 
-    /// The namespaces whose eviction has moved all series, and now waits for all cores to forget
-    /// the old ordinals.
+    /// The namespaces whose eviction has renumbered all surviving series, and now waits for all
+    /// cores to forget the old series numbers.
     #[must_use]
     pub fn evicted(&self) -> Vec<NamespaceId> {
         let store = self.state.store.borrow();

@@ -96,7 +96,8 @@ impl Deleter {
         blocks
     }
 
-    /// The files of `block`. For a merged period, they include the files with its late samples.
+    /// The files of `block`. If it is a range of blocks that were merged into one file, they
+    /// include the smaller files with samples that arrived for the range afterwards.
     fn files_of(&self, block: Period) -> Vec<Rc<VolumeFile>> {
         let list = self.state.with(block.namespace, |of| of.volumes().list()).unwrap_or_default();
         let span_ns = (block.first_ns, block.last_ns);
@@ -177,8 +178,8 @@ impl Deleter {
         Ok(found)
     }
 
-    /// Estimates the bytes of expired samples of the series `rows`, in the file of a merged period.
-    /// It assumes that the samples of a series are spread evenly over time.
+    /// Estimates the bytes of expired samples of the series `rows`, in a file that several blocks
+    /// were merged into. It assumes that the samples of a series are spread evenly over time.
     fn partly_expired_bytes(
         &self,
         cutoffs: &Cutoffs,
@@ -241,7 +242,8 @@ impl Deleter {
         }
 
         let _turn = self.compactor.lock.acquire(1).await;
-        // Look the file up by name. If several cores read it, they may disagree on its period.
+        // Look the file up by name. If several cores read it, they may disagree on the range of
+        // blocks that it belongs to.
         let list = self.state.with(block.namespace, |of| of.volumes().list()).unwrap_or_default();
         let files = Vec::from_iter(list.iter().filter(|file| file.name == name).cloned());
         drop(list);

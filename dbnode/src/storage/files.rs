@@ -60,9 +60,9 @@ impl BlockFiles {
     /// not listed. `with_hidden` includes the blocks that are kept only for the grace period:
     /// expired blocks, and those of deleted namespaces.
     ///
-    /// The file of a merged period is one entry, or with `divides_periods` one entry for each of
-    /// its blocks. Replicas need the latter to compare digests, since they merge at different
-    /// times.
+    /// A file that several blocks were merged into is one entry, or with `divides_periods` one
+    /// entry for each of its blocks. Replicas need the latter to compare digests, since they merge
+    /// at different times.
     #[must_use]
     pub fn blocks(&self, with_hidden: bool, divides_periods: bool) -> BlockList {
         let mut held = self.state.blocks_in_memory();
@@ -85,8 +85,8 @@ impl BlockFiles {
             && block.last_ns >= self.state.kept_from(block.namespace)
     }
 
-    /// The corrupt files, whose samples are missing from query results. Those of hidden blocks
-    /// count too, since these may become visible again.
+    /// The corrupt files, whose samples are missing from query results. Those of expired blocks
+    /// that are still on disk count too, since these blocks may become visible again.
     #[must_use]
     pub fn corrupt(&self) -> Vec<CorruptFile> {
         let store = self.state.store.borrow();

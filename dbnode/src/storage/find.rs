@@ -151,7 +151,8 @@ impl Scanner {
     ) -> Result<Matches, FetchError> {
         let compiled = selectors.iter().map(|one| self.patterns.borrow_mut().compile(one));
         let compiled: Vec<_> = compiled.collect::<Result<_, _>>()?;
-        // A read of samples applies retention rules itself, after it has merged other replicas.
+        // A read of samples applies retention rules itself, after it has merged in the samples of
+        // other replicas.
         let cutoffs = (purpose == Purpose::Labels).then(|| self.state.cutoffs(namespace, from_ns));
         let cutoffs = cutoffs.flatten().map(Cutoffs::without_windows);
         let mut expired = None;
@@ -330,7 +331,7 @@ impl Scanner {
         room.min(self.spare_bytes() / 2)
     }
 
-    /// This core's share of the bytes that can be allocated before memory counts as scarce.
+    /// This core's equal part of the bytes that can be allocated before memory counts as scarce.
     pub(super) fn spare_bytes(&self) -> u64 {
         let shared = &self.state.shared;
         shared.memory.spare_bytes() / u64::from(shared.shards.core_count)
@@ -426,7 +427,8 @@ impl Scanner {
         }
     }
 
-    /// Filters the rows of a file to the series of this core, and to `shards` if given.
+    /// Filters the series `rows` of a block file to those that belong to this core, and to `shards`
+    /// if given.
     pub(super) async fn ours(
         &self,
         file: &BlockFile,
@@ -495,7 +497,8 @@ impl Scanner {
             return Ok(selection);
         }
 
-        // An eviction renumbered series meanwhile, so ordinals no longer identify them.
+        // An eviction renumbered series meanwhile, so their numbers in memory no longer identify
+        // them.
         self.combine(namespace, (&found, theirs), false, budget).await
     }
 

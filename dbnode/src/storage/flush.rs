@@ -154,7 +154,8 @@ pub struct FlushStats {
 }
 
 impl FlushSetup {
-    /// The setup of a core in run `epoch`.
+    /// What a core needs for flushing. `epoch` numbers this run of the node in the names of block
+    /// files.
     #[must_use]
     pub fn new(
         (flusher, helper): (Flusher, Helper),
@@ -209,12 +210,13 @@ impl FlushManager {
         self.is_writing.get()
     }
 
-    /// Memory has all samples that were written after this.
+    /// A point in time such that all samples written since then are still in memory.
     pub(super) fn in_memory_since(&self) -> Monotonic {
         self.in_memory_since.get()
     }
 
-    /// The number of this run in the names of block files.
+    /// The number that identifies this run of the node, from startup to exit, in the names of block
+    /// files.
     #[must_use]
     pub const fn epoch(&self) -> u32 {
         self.epoch
@@ -244,7 +246,8 @@ impl FlushManager {
         requested > done
     }
 
-    /// A volume that no file of this core has, and that no tombstone names yet.
+    /// A new position in write order for a block file: one that no file of this core has, and that
+    /// no tombstone names yet.
     pub(super) fn next_volume(&self) -> Volume {
         self.number.set(self.number.get() + 1);
         Volume { epoch: self.epoch, number: self.number.get(), merges: 0 }
@@ -262,14 +265,16 @@ impl FlushManager {
         self.options.tombstones_max
     }
 
-    /// Counts the replayed logs toward the next flush.
+    /// Counts the commit logs that were replayed at startup toward the size at which the next flush
+    /// is due.
     pub fn set_replayed(&self, replay: &ReplayStats) {
         self.replayed_bytes.set(replay.bytes);
         let store = self.state.store.borrow();
         self.replayed_labels.set(store.namespaces().map(NamespaceStore::label_bytes).sum());
     }
 
-    /// Records that the commit logs of earlier runs are deleted, so flushes may release this run's.
+    /// Records that the commit logs from before the restart are deleted, so flushes may now
+    /// truncate the current commit log.
     pub fn set_old_logs_gone(&self) {
         self.are_old_logs_gone.set(true);
     }
@@ -302,14 +307,15 @@ impl FlushManager {
             self.is_idle.set(logged_bytes.replace(bytes) == Some(bytes) && !self.is_needed_soon());
             race(self.next_check(self.options.check_every), self.hurry.notified()).await;
 
-            // First free the samples of the last flush (below). That is cheaper than an eviction
-            // attempt, and may be enough.
+            // First free the samples of the last flush (below). That is cheaper than trying to
+            // evict series, and may be enough.
             let is_due = self.is_flush_due();
             let is_attempt = !self.has_written.get() && self.begin_attempt();
             if is_due || is_attempt {
-                // The next log generation redefines all series, so renumbering them now costs
-                // nothing. Evict only if the log was released: otherwise it may have samples of an
-                // evicted series, and a deletion could no longer find that series.
+                // After a flush the commit log repeats the labels and numbers of all series, so
+                // renumbering them now costs nothing. Evict only if the last flush truncated the
+                // log: otherwise the log may have samples of an evicted series, and a deletion
+                // could no longer find that series.
                 let may_evict = self.is_log_released.get() && !self.is_stopping();
                 let (wanted, _) = self.cleanups.get();
                 if may_evict {
@@ -391,13 +397,14 @@ impl FlushManager {
         self.stop_bytes_max.set(None);
     }
 
-    /// Whether this core has flushed, but cannot release its log until all other cores have too.
+    /// Whether this core has flushed, but cannot truncate its commit log until all other cores have
+    /// flushed too.
     const fn awaits_other_cores(&self) -> bool {
         !self.are_old_logs_gone.get() && self.stats.get().flushes > 0
     }
 
-    /// Whether the logs of earlier runs must stay because this core has not flushed yet. No core
-    /// evicts series before those logs are gone.
+    /// Whether the commit logs from before the restart must stay because this core has not flushed
+    /// yet. No core evicts series before those logs are gone.
     pub(super) const fn keeps_old_logs(&self) -> bool {
         !self.are_old_logs_gone.get() && self.stats.get().flushes == 0
     }
@@ -483,9 +490,10 @@ impl FlushManager {
         new_bytes + self.replayed_bytes.get()
     }
 
-    /// Unflushed bytes without the labels that every log generation repeats. Otherwise a node whose
-    /// labels alone exceed the threshold would flush all the time. The labels of new series count
-    /// in full, since their memory is freed only after flushes.
+    /// The bytes of the commit log that are not flushed yet, without the labels that the log
+    /// repeats after every flush. Otherwise a node whose labels alone exceed the threshold would
+    /// flush all the time. The labels of new series count in full, since their memory is freed only
+    /// after flushes.
     fn unflushed_samples(&self) -> u64 {
         let store = self.state.store.borrow();
         let repeated: u64 = store.namespaces().map(NamespaceStore::repeated_label_bytes).sum();
@@ -628,8 +636,9 @@ impl FlushManager {
         Ok(())
     }
 
-    /// Records in the register the files that a flush wrote, and that the commit log up to the end
-    /// of generation `released` is no longer needed.
+    /// Records in the register (the durable list of files that must exist at startup) the files
+    /// that a flush wrote. Also records that the commit log is no longer needed up to the end of
+    /// `released`, the part of the log that the flush covers.
     async fn note_flush(
         &self,
         written: &[(NamespaceId, Vec<FinishedFile>)],
@@ -664,7 +673,8 @@ impl FlushManager {
         self.files.register.note(RegisterChange { logs, ..RegisterChange::default() }).await;
     }
 
-    /// Writes the frozen samples of a namespace, retrying until it succeeds.
+    /// Writes the samples of a namespace that were set aside (frozen) for this flush, retrying
+    /// until it succeeds.
     async fn write_until_done(&self, namespace: NamespaceId) -> Vec<FinishedFile> {
         loop {
             self.number.set(self.number.get() + 1);
@@ -730,8 +740,8 @@ impl FlushManager {
         }
     }
 
-    /// Rewrites the exemplars `numbers` to the commit log, so that the log before a cut can be
-    /// released. Returns false if the disk is full.
+    /// Rewrites the exemplars `numbers` to the commit log, so that the log from before a flush can
+    /// be deleted. Returns false if the disk is full.
     async fn log_exemplars(&self, mut numbers: Range<u64>) -> Result<bool, LogFailed> {
         if numbers.is_empty() {
             return Ok(true);

@@ -30,8 +30,8 @@ const HASH_CLASSES: u32 = 1 << 20;
 
 /// Collects the series that are read for a target.
 pub trait SeriesSink {
-    /// Adds a series that has samples. For a delta series, `samples` has one sum for each
-    /// millisecond, and `points` has the stored points that were added up.
+    /// Adds a series that has samples. For a series with delta temporality, `samples` has one sum
+    /// for each millisecond, and `points` has the stored points that were added up.
     fn push(&mut self, labels: &[u8], samples: &Samples<'_>, points: &[DeltaPoint]);
     fn memory_bytes(&self) -> usize;
 }
@@ -83,9 +83,9 @@ impl Chosen {
 }
 
 impl WindowManager {
-    /// From now on tracks late samples for the forwarding targets `ids`, and loads what an earlier
-    /// run had tracked. The unsent late samples of targets that no longer exist go to the targets
-    /// `heirs`.
+    /// From now on tracks late samples for the forwarding targets `ids`, and loads those that were
+    /// tracked before a restart. The unsent late samples of targets that no longer exist go to the
+    /// targets `heirs`.
     #[boxed]
     pub async fn set_targets(&self, ids: &[TargetId], heirs: &[TargetId], interval: Span) {
         if !ids.is_empty() && !self.is_restored.get() {
@@ -120,8 +120,8 @@ impl WindowManager {
             .then(|| (self.late_samples.borrow_mut(), closed_ns))
     }
 
-    /// Records the times of late samples that are about to be stored. Returns whether there are
-    /// any.
+    /// Records the times of samples that are about to be stored and are late for forwarding: their
+    /// time range may have been sent already. Returns whether there are any.
     pub(super) fn expect_for_targets(&self, to: Destination, samples: &[Sample]) -> bool {
         let Some((mut late, closed_ns)) = self.late_for_targets(to, samples) else { return false };
         let now_ns = self.state.now_ns();
@@ -132,7 +132,7 @@ impl WindowManager {
     }
 
     /// Tracks the late samples among `samples`, which were just stored, so that they are forwarded.
-    /// `learned` has the ordinals of the series that the write named by labels.
+    /// `learned` has the numbers of the series that the write named by labels.
     pub(super) fn note_for_targets(
         &self,
         (to, store): (Destination, &NamespaceStore),
@@ -153,7 +153,8 @@ impl WindowManager {
         }
     }
 
-    /// Handles the leader's request about this core's late samples.
+    /// Handles a request of the forwarding leader: either returns this core's late samples for a
+    /// target so that they can be sent, or forgets those that have been sent.
     #[boxed]
     pub async fn handle_late_samples(&self, request: LateSamplesRequest) -> Vec<SampleSet> {
         let LateSamplesRequest { target, job, end_ns, are_sent } = request;
@@ -165,7 +166,8 @@ impl WindowManager {
         Vec::new()
     }
 
-    /// For each tenant that `target` has throttled, the first time span that has yet to be sent.
+    /// For each tenant that the forwarding target `target` has throttled, the first time span that
+    /// has yet to be sent.
     #[must_use]
     pub fn backlogs(&self, target: TargetId) -> Vec<TenantSpan> {
         self.late_samples.borrow().backlogs(target)
@@ -193,7 +195,8 @@ impl WindowManager {
         (is_known && !is_lost).then(|| self.backlogs(target))
     }
 
-    /// Divides the series of a request so that [`Self::read_for_target`] has memory for each part.
+    /// Divides the series of a forwarding request into sets of shards, so that
+    /// [`Self::read_for_target`] has enough memory for each set.
     pub async fn parts_for_target(&self, request: &ForwardSamples) -> Vec<Part> {
         let ReadRaw { sources, reach, shards, .. } = &request.read;
         match sources.first() {
@@ -323,8 +326,8 @@ impl WindowManager {
         };
         let listed: HashMap<_, _> = set.series.iter().copied().filter(is_own).collect();
         let classes = set.every.is_none().then(|| {
-            // The number of classes is a multiple of the number of placement shards, so that each
-            // class lies within one placement shard.
+            // `classes` divides the series hashes more finely than the placement's shards do. Its
+            // count is a multiple of their count, so that each class lies within one shard.
             let of = shards.map_or(1, ShardSet::of).max(1);
             let mut classes = ShardSet::new(of * (HASH_CLASSES / of).max(1));
             listed.keys().for_each(|hash| classes.insert(hash % classes.of()));

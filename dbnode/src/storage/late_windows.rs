@@ -27,7 +27,8 @@ const CLOCK_BEHIND_MAX: Span = Span::from_s(24 * 3600);
 const READ_MAX: Duration = Duration::from_secs(3600);
 
 impl WindowManager {
-    /// Handles a request of core 0 about dirty windows.
+    /// Handles a request of core 0 about the downsampling windows that must be recomputed because
+    /// their samples have changed.
     #[boxed]
     pub async fn handle_late(&self, request: LateRequest) -> LateResponse {
         let now_ns = self.state.now_ns();
@@ -44,8 +45,8 @@ impl WindowManager {
                 self.downsampler.borrow_mut().end_late(resolution, made);
             }
             LateRequest::Backfill(from_ns, to_ns) => self.backfill(from_ns, to_ns).await,
-            // While late writes are in progress, their windows are in the file but not yet dirty in
-            // memory. Rewriting the file now would lose them.
+            // While late writes are in progress, their windows are marked for recomputation in the
+            // file, but not yet in memory. Rewriting the file now would lose them.
             LateRequest::Forget if self.late_writes.inside() > 0 => {}
             LateRequest::Forget => {
                 self.downsampler.borrow_mut().forget_recomputed();
@@ -74,8 +75,9 @@ impl WindowManager {
         [config.source, config.inputs].into_iter().flatten().collect()
     }
 
-    /// Durably marks the downsampling windows dirty that a deletion is about to affect, and pauses
-    /// recomputation until the deletion is done. Returns false if the namespace is not downsampled.
+    /// Durably marks for recomputation the downsampling windows that a deletion is about to affect,
+    /// and pauses recomputation until the deletion is done. Returns false if the namespace is not
+    /// downsampled.
     pub(super) async fn note_losses(
         &self,
         namespace: NamespaceId,
@@ -100,8 +102,9 @@ impl WindowManager {
         true
     }
 
-    /// Marks the windows dirty in which the series of `selectors` lose samples. Returns warnings
-    /// about corrupt files, whose series could not be marked.
+    /// Marks for recomputation the downsampling windows in which samples of the series of
+    /// `selectors` are deleted. Returns warnings about corrupt files, whose series could not be
+    /// marked.
     async fn note_losses_of(
         &self,
         namespace: NamespaceId,
@@ -159,8 +162,9 @@ impl WindowManager {
         Ok(found.warnings)
     }
 
-    /// Limits the memory for tracking individual series that lose samples. Otherwise deleting a
-    /// burst of series would fill the memory, and leave none for the recomputation.
+    /// Limits the memory for tracking individual series whose samples are deleted, and whose
+    /// downsampled values must be recomputed. Otherwise deleting a burst of series would fill the
+    /// memory, and leave none for the recomputation.
     fn limit_losses(&self) {
         let bytes_min = self.state.shared.memory.share(Share::FewSeries);
         let bytes = (self.scanner.spare_bytes() / 2).max(bytes_min);
@@ -171,9 +175,9 @@ impl WindowManager {
         self.state.shared.data_dir.join(DIR).join(core.to_string())
     }
 
-    /// Persists that windows are dirty before their late samples are stored. Otherwise a crash
-    /// could leave stored samples that no downsampled value includes. The caller must hold the
-    /// returned guard until the samples are stored.
+    /// Persists that downsampling windows must be recomputed, before their late samples are stored.
+    /// Otherwise a crash could leave stored samples that no downsampled value includes. The caller
+    /// must hold the returned guard until the samples are stored.
     pub(super) async fn expect_late(&self, to: Destination, samples: &Samples) -> Option<Pass> {
         if self.expect_for_targets(to, samples.as_slice()) {
             self.save_late().await;
@@ -200,21 +204,23 @@ impl WindowManager {
         pass
     }
 
-    /// Persists exactly what is left to recompute. Call it when the commit log is closed.
+    /// Persists exactly which series and downsampling windows are left to recompute. Call it when
+    /// the commit log is closed.
     #[boxed]
     pub async fn save_late_at_exit(&self) {
         self.downsampler.borrow_mut().name_changed_series();
         self.save_late().await;
     }
 
-    /// The dirty windows in the format of their file, for another node.
+    /// The downsampling windows to recompute and the late samples to forward, encoded as in their
+    /// file, for another node.
     #[must_use]
     pub fn export_late(&self) -> Vec<u8> {
         self.to_save().0.encode()
     }
 
-    /// The record to persist, and two version numbers: that of the downsampler's dirty windows, and
-    /// that of the late samples to forward.
+    /// What must be saved on disk: the downsampling windows to recompute and the late samples to
+    /// forward. Also returns the version number of each of the two.
     fn to_save(&self) -> (DirtyRecord, u64, u64) {
         let (record, of_windows) = self.downsampler.borrow().to_save(&self.state.store.borrow());
         let (unsent, of_targets) = self.late_samples.borrow().to_save();
@@ -226,7 +232,8 @@ impl WindowManager {
         self.downsampler.borrow().needs_saving() || self.late_samples.borrow().needs_saving()
     }
 
-    /// Adds the dirty windows and the unsent late samples of `record` to those in memory.
+    /// Adds the downsampling windows to recompute and the late samples to forward from `record` to
+    /// those in memory.
     fn add_record(&self, record: &DirtyRecord) {
         let now_ns = self.state.now_ns();
         let source = self.state.catalog().unaggregated().id;
@@ -239,7 +246,8 @@ impl WindowManager {
         }
     }
 
-    /// Takes over the dirty windows of another node. Returns whether they are on disk.
+    /// Takes over the downsampling windows that another node had yet to recompute, and its late
+    /// samples to forward. Returns whether they are saved on this node's disk.
     #[boxed]
     pub async fn import_late(&self, record: &DirtyRecord) -> bool {
         self.add_record(record);
@@ -247,8 +255,8 @@ impl WindowManager {
         !self.needs_saving()
     }
 
-    /// Persists the dirty windows if they have changed. After a failure, the next late sample
-    /// retries.
+    /// Persists the downsampling windows to recompute and the late samples to forward, if they have
+    /// changed. After a failure, the next late sample retries.
     pub(super) async fn save_late(&self) {
         while self.needs_saving() {
             let _turn = self.late_file_lock.acquire(1).await;
@@ -280,7 +288,7 @@ impl WindowManager {
         written.map_err(|error| std::io::Error::other(error.to_string()))?;
 
         if core == 0 {
-            // Core 0 has taken over the dirty windows of cores that no longer exist.
+            // Core 0 has taken over the windows to recompute of cores that no longer exist.
             for other in self.late_files().await? {
                 if other >= self.state.shared.shards.core_count {
                     file::remove(self.late_file(other)).await?;
@@ -290,7 +298,7 @@ impl WindowManager {
         Ok(())
     }
 
-    /// The cores that have a dirty-window file.
+    /// The cores that have a file of downsampling windows to recompute.
     async fn late_files(&self) -> std::io::Result<Vec<u16>> {
         let dir = self.state.shared.data_dir.join(DIR);
         if !file::exists(&dir).await? {
@@ -300,8 +308,8 @@ impl WindowManager {
         Ok(entries.iter().filter_map(|entry| entry.name.parse().ok()).collect())
     }
 
-    /// Links this core's dirty-window files into the snapshot in `dir`. They are replaced
-    /// atomically and never modified.
+    /// Links this core's files of downsampling windows to recompute into the snapshot in `dir`.
+    /// They are replaced atomically and never modified.
     pub(super) async fn link_late(&self, dir: &Path) -> std::io::Result<()> {
         debug_assert_eq!(self.late_file_lock.available(), 0, "the caller holds the file's lock");
 
@@ -312,8 +320,8 @@ impl WindowManager {
         Ok(())
     }
 
-    /// The cores whose files this core is responsible for: itself, and for core 0 those that no
-    /// longer exist.
+    /// The cores whose files of windows to recompute this core is responsible for: itself, and for
+    /// core 0 those that no longer exist.
     async fn own_late_files(&self) -> std::io::Result<Vec<u16>> {
         let core = self.state.core.0;
         let is_ours = |other: &u16| {
@@ -322,7 +330,8 @@ impl WindowManager {
         Ok(self.late_files().await?.into_iter().filter(is_ours).collect())
     }
 
-    /// Loads the dirty windows of an earlier run.
+    /// Loads the downsampling windows to recompute and the late samples to forward that were saved
+    /// before the restart.
     #[boxed]
     pub async fn restore_late(&self) {
         for other in self.own_late_files().await.unwrap_or_default() {

@@ -165,8 +165,8 @@ impl Scanner {
         if has_the_rest { source.from_ms } else { i64::MIN }
     }
 
-    /// Numbers the series of all parts and orders each part by the numbers. Returns how many series
-    /// there are.
+    /// Gives each distinct series in the namespaces `parts` one number, and orders the series of
+    /// each namespace by these numbers. Returns how many distinct series there are.
     async fn unite(
         &self,
         parts: &mut [NamespacePart<'_>],
@@ -199,7 +199,8 @@ impl Scanner {
 }
 
 impl SeriesReader<'_> {
-    /// Restricts later reads to what `fragment` needs.
+    /// Restricts later reads to the samples and details that the part of a query in `fragment`
+    /// needs.
     pub(super) fn read_for(&mut self, fragment: &Fragment) {
         // The shortcuts below need a single unaggregated namespace. With several resolutions,
         // earlier samples decide which resolution is used, so all samples must be read.
@@ -218,13 +219,15 @@ impl SeriesReader<'_> {
         self.parts.iter_mut().for_each(|part| part.reader.want_details(is_wanted));
     }
 
-    /// Makes later reads keep the individual points of raw delta series, for [`Self::points_ns`].
+    /// Makes later reads keep the individual raw samples of series with delta temporality, besides
+    /// their sums per millisecond, for [`Self::points_ns`].
     pub(super) fn want_points(&mut self) {
         let raw = self.parts.iter_mut().filter(|part| part.resolution_ms == 0);
         raw.for_each(|part| part.reader.points = Some(Vec::new()));
     }
 
-    /// The stored times of the current series' raw deltas.
+    /// The stored timestamps, in nanoseconds, of the current series' raw samples with delta
+    /// temporality, before those of each millisecond are added up.
     pub(super) fn points_ns(&self) -> Vec<i64> {
         let present = self.parts.iter().filter(|part| part.is_present);
         let points = present.filter_map(|part| part.reader.points.as_ref()).flatten();
@@ -314,9 +317,10 @@ impl SeriesReader<'_> {
     /// Appends the stored samples of the current series to `out` in order of time, for
     /// downsampling.
     ///
-    /// For equal timestamps the later source wins. A native histogram appears as NaN, since it may
-    /// have replaced a float. A delta at a whole second counts the time before it, so it is moved
-    /// one nanosecond back: a delta at 12:01:00 belongs to the window that ends at 12:01:00.
+    /// For equal timestamps the namespace that comes later in the read's list wins. A native
+    /// histogram appears as NaN, since it may have replaced a float. A sample with delta
+    /// temporality at a whole second counts the time before it, so it is moved one nanosecond back:
+    /// a delta at 12:01:00 belongs to the window that ends at 12:01:00.
     pub(super) fn copy_samples(&self, out: &mut Vec<(i64, f64)>) {
         let present = || self.parts.iter().filter(|part| part.is_present);
         let mut has_histograms = false;
@@ -390,8 +394,9 @@ impl SeriesReader<'_> {
             self.merged.values.extend_from_slice(&buffer.values[samples.clone()]);
             let Some((last, earlier)) = times.split_last() else { continue };
 
-            // The last sample of a finer run gets the resolution of the next, coarser run, so that
-            // it stays valid until that run begins. That does not apply across a gap.
+            // Where samples of a finer resolution are followed by coarser ones, the last finer
+            // sample gets the coarser resolution, so that it stays valid until the first coarser
+            // sample. That does not apply across a gap.
             let next_ms = pieces.peek().map_or(0, |next| {
                 let NamespacePart { reader, resolution_ms, .. } = &parts[next.part];
                 let gap_ms = reader.buffer.times_ms[next.samples.start].saturating_sub(*last);
@@ -439,7 +444,8 @@ impl SeriesReader<'_> {
         Some(selection.pick(store, at, picker))
     }
 
-    /// Locates the current series; `None` if its namespace is gone.
+    /// The list of selected series that has the current series, the store of its namespace, and its
+    /// index in the list. `None` if the namespace was deleted.
     #[inline]
     fn present<'s>(
         &'s self,
@@ -539,7 +545,8 @@ impl ChosenRuns {
         self.push(part, next..coarse.len());
     }
 
-    /// Appends the `samples` of a namespace. Extends the last run if they directly follow it.
+    /// Adds the index range `samples` of the namespace `part` to the chosen samples. Extends the
+    /// last chosen range if they directly follow it.
     fn push(&mut self, part: usize, samples: Range<usize>) {
         match self.pieces.last_mut() {
             _ if samples.is_empty() => {}
@@ -556,7 +563,8 @@ mod tests {
     use super::*;
     use m3_testing::Random;
 
-    /// The part and time of each sample that is chosen from parts with a resolution and times.
+    /// Merges `parts`, each a namespace's resolution and timestamps. Returns the index of the
+    /// namespace and the timestamp of each sample that is chosen.
     fn chosen(parts: &[(i64, &[i64])]) -> Vec<(usize, i64)> {
         let mut choice = ChosenRuns::default();
         for (part, (resolution_ms, _)) in parts.iter().enumerate() {
@@ -579,7 +587,7 @@ mod tests {
             [(1, 10), (1, 20), (0, 25), (0, 26), (0, 28), (1, 40)]
         );
 
-        // A hole is filled, and a time is there once.
+        // Coarse samples fill a gap in the fine ones, and no timestamp occurs twice.
         assert_eq!(
             chosen(&[(0, &[10, 40, 41]), (10, &[10, 20, 30, 40, 50])]),
             [(0, 10), (1, 20), (1, 30), (0, 40), (0, 41)]
@@ -593,7 +601,8 @@ mod tests {
         );
     }
 
-    /// Checks every coarser sample against the definition.
+    /// Checks with random data that a coarser sample is chosen exactly if its window has no finer
+    /// sample.
     #[test]
     fn a_coarser_sample_is_chosen_if_its_window_is_empty() {
         let mut random = Random::or_seed("a_coarser_sample_is_chosen_if_its_window_is_empty", 3);

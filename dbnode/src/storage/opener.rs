@@ -69,7 +69,8 @@ impl<'a> Opener<'a> {
         }
     }
 
-    /// The extract of the next closed file, if any. `has_room` tells whether files can stay open.
+    /// A copy of only the matching series of the search's next closed file, or `None` if that file
+    /// is to be opened whole. `has_room` tells whether there is memory for files to stay open.
     pub(super) async fn next(
         &mut self,
         has_room: bool,
@@ -127,7 +128,8 @@ impl<'a> Opener<'a> {
         }
     }
 
-    /// What to extract from a file; `None` if it is opened whole.
+    /// The selectors whose series are to be copied out of `file`; `None` if the file is to be
+    /// opened whole instead.
     fn extract_key(&self, file: &VolumeFile, has_room: bool) -> Option<&Rc<ExtractKey>> {
         let is_popular = has_room && file.extract_count() >= EXTRACTS_MAX;
         self.key_for(file).filter(|_| !is_popular)

@@ -59,7 +59,8 @@ impl Scanner {
         let outlines = self.outlines(namespace, range_ns).await;
         let label_bytes = outlines.iter().map(|outline| outline.label_bytes).max().unwrap_or(0);
 
-        // Twice the size, since the series of the part are copied before the file is closed.
+        // Twice the size, since the series that are read are copied out of the file before the file
+        // is closed.
         let kept_free = self.state.shared.memory.keep_free(2 * label_bytes);
         self.flusher.make_room().await;
         kept_free

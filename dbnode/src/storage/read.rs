@@ -39,8 +39,8 @@ impl Reads {
         Self { state, scanner }
     }
 
-    /// Answers a query fragment on behalf of the other cores whose Bloom filters show that they
-    /// have no matching series. These cores then need not be woken.
+    /// Answers the per-core part of a query (a fragment) on behalf of the other cores whose Bloom
+    /// filters show that they have no matching series. These cores then need not be woken.
     #[must_use]
     pub fn empty_fragments(
         &self,
@@ -82,9 +82,9 @@ impl Reads {
         self.empty_responses(&request.sources, &request.matchers, request.reach(), second, empty)
     }
 
-    /// Calls `empty` with the id and the change counter of each other core whose Bloom filters
-    /// exclude a match. This core is never skipped, so at least one real response carries the
-    /// warnings and errors that apply to the whole node.
+    /// Calls `empty` with the id and the change counter (by which the query cache detects stale
+    /// results) of each other core whose Bloom filters exclude a match. This core is never skipped,
+    /// so at least one real response carries the warnings and errors that apply to the whole node.
     fn empty_responses<T>(
         &self,
         sources: &[Source],

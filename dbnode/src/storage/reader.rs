@@ -67,15 +67,15 @@ impl NamespaceReader<'_> {
         store.namespace(self.namespace).map(|store| self.selection.labels(store, at))
     }
 
-    /// Sets whether later reads include the details of samples.
+    /// Sets whether later reads include each sample's start timestamp and write time.
     pub(super) const fn want_details(&mut self, wants_details: bool) {
         self.buffer.runs.want_details(wants_details || self.may_have_deltas);
         self.theirs.runs.want_details(wants_details || self.may_have_deltas);
     }
 
     /// The timestamp that decides to which downsampling window the sample at `time_ms` belongs. For
-    /// a delta with an interval it is one millisecond earlier, since a delta counts the time before
-    /// its timestamp.
+    /// a sample with delta temporality and a known interval it is one millisecond earlier, since
+    /// such a sample counts the time before its timestamp.
     pub(super) fn counted_ms(&self, time_ms: i64) -> i64 {
         if !self.is_delta {
             return time_ms;
@@ -85,7 +85,9 @@ impl NamespaceReader<'_> {
         counted_ms(at.map_or(0, |at| details[at].1.start_ms), time_ms)
     }
 
-    /// Lets later reads skip what query evaluation does not need.
+    /// Lets later reads skip what query evaluation does not need: the write times of samples, and
+    /// with `wants_newest` all but the newest sample. Has no effect if samples or tombstones of
+    /// other replicas are merged in.
     pub(super) const fn read_for_query(&mut self, wants_newest: bool) {
         if self.theirs.is_empty() && self.tombstones.is_none() {
             self.buffer.wants_newest = wants_newest;
@@ -104,8 +106,8 @@ impl NamespaceReader<'_> {
                 return Ok(false);
             }
 
-            // Only the newest sample was read, but a delta series needs the sum of its whole last
-            // millisecond. In that case read the series again in full.
+            // Only the newest sample was read, but a series with delta temporality needs the sum of
+            // its whole last millisecond. In that case read the series again in full.
             let is_part = self.buffer.wants_newest
                 && self.buffer.runs.times().last().is_some_and(|ns| ns % NS_PER_MS != 0)
                 && has_deltas(self.state, self.namespace, &self.selection, at);
@@ -146,8 +148,9 @@ impl NamespaceReader<'_> {
         Ok(true)
     }
 
-    /// Loads the core's own samples of series number `at` into the buffer's runs, without merging
-    /// or finishing them; false if the namespace is gone.
+    /// Loads this core's samples of series number `at` from memory and files into `buffer.runs`,
+    /// without merging in other replicas or converting to milliseconds; false if the namespace is
+    /// gone.
     pub(super) async fn gather(
         &mut self,
         at: usize,
@@ -176,13 +179,14 @@ impl NamespaceReader<'_> {
         Ok(true)
     }
 
-    /// Frees the current batch, so that two are never in memory together.
+    /// Frees the samples that were last loaded from block files, so that two batches are never in
+    /// memory together.
     fn unload(&mut self) {
         self.loaded = (0..0, LoadedSamples::default());
         self.held = None;
     }
 
-    /// Loads a batch of series.
+    /// Loads the samples of a batch of series from block files or from the bucket.
     async fn load(
         &mut self,
         series: Range<usize>,
@@ -223,7 +227,7 @@ impl NamespaceReader<'_> {
     }
 }
 
-/// Whether series number `at` of a selection has deltas.
+/// Whether series number `at` of a selection has delta temporality.
 fn has_deltas(state: &CoreState, namespace: NamespaceId, selection: &Selection, at: usize) -> bool {
     let store = state.store.borrow();
     store.namespace(namespace).is_some_and(|store| is_delta(&selection.labels(store, at)))
@@ -352,7 +356,8 @@ impl Scanner {
     }
 
     /// The tombstones that apply when the core's samples are merged with those of other replicas,
-    /// since either side may have missed a deletion. `None` if nothing is merged.
+    /// since any replica may have missed a deletion. They are this node's tombstones plus those of
+    /// the other replicas. `None` if nothing is merged.
     fn tombstones_of_both(
         &self,
         namespace: NamespaceId,

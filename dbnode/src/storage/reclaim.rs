@@ -62,8 +62,9 @@ pub(super) struct AdmittedSamples {
 }
 
 impl FlushManager {
-    /// This core's share of [`Share::FewSeries`]. Series that take less memory than this are too
-    /// few to matter: they are always admitted, and not worth an eviction.
+    /// This core's equal part, in bytes, of the fraction [`Share::FewSeries`] of the memory limit.
+    /// Series that take less memory than this are too few to matter: they are always admitted, and
+    /// not worth an eviction.
     pub(super) fn few_series_bytes(&self) -> u64 {
         let shared = &self.state.shared;
         shared.memory.share(Share::FewSeries) / u64::from(shared.shards.core_count)
@@ -105,14 +106,15 @@ impl FlushManager {
     }
 
     /// Whether evicted series are waiting for the writes in progress to end, because these writes
-    /// may use the old ordinals. A write must not wait for memory then: it would wait for itself.
+    /// may use the series numbers from before the eviction. A write must not wait for memory then:
+    /// it would wait for itself.
     fn awaits_writes(&self) -> bool {
         self.reclaimer.may_await_writes.get()
             && self.state.store.borrow().namespaces().any(NamespaceStore::is_collected)
     }
 
-    /// Delays a write, at most until `until`, while a reclaim attempt has paused writes, or while
-    /// memory is short and about to be freed.
+    /// Delays a write, at most until `until`, while an attempt to free memory by evicting series
+    /// has paused writes, or while memory is short and about to be freed.
     pub(super) async fn wait_to_write(&self, until: Monotonic) {
         let memory = &self.state.shared.memory;
         self.update_pending_release();
@@ -221,15 +223,16 @@ impl FlushManager {
         self.reclaimer.schedule.borrow_mut().observe(time::now(), pressure);
     }
 
-    /// Whether a reclaim attempt is running, or begins soon enough for a write to wait for it.
+    /// Whether an attempt to free memory by evicting series is running, or begins soon enough for a
+    /// write to wait for it.
     pub(super) fn is_reclaiming(&self) -> bool {
         let soon = || time::now().plus(WAIT_MAX / 2);
         self.reclaimer.attempt.get().is_some()
             || self.reclaimer.schedule.borrow().is_urgent_by(soon)
     }
 
-    /// Begins a reclaim attempt if one is due, and returns whether it did. The caller then evicts
-    /// series and flushes.
+    /// Begins an attempt to free memory if one is due, and returns whether it did. The caller then
+    /// evicts series and flushes.
     pub(super) fn begin_attempt(&self) -> bool {
         self.observe_pressure();
         let reason = self.reclaimer.schedule.borrow().due(time::now());
@@ -237,8 +240,9 @@ impl FlushManager {
         reason.is_some()
     }
 
-    /// Evicts unused series before a flush, if that is worthwhile. If an urgent reclaim attempt has
-    /// no memory to copy the series that stay, it pauses writes, flushes, and evicts again.
+    /// Evicts unused series before a flush, if that is worthwhile. If an urgent attempt to free
+    /// memory has no memory to copy the series that stay, it pauses writes, flushes, and evicts
+    /// again.
     pub(super) async fn evict_before_flush(&self) -> Result<(), LogFailed> {
         let threshold = match self.reclaimer.attempt.get() {
             _ if self.is_cleanup_pending() => Threshold::AnySeries,
@@ -270,7 +274,8 @@ impl FlushManager {
         Ok(evicted)
     }
 
-    /// Records that the core has freed what memory it could. This ends a running reclaim attempt.
+    /// Records that the core has freed what memory it could. This ends a running attempt to free
+    /// memory by evicting series.
     pub(super) fn note_release(&self) {
         self.reclaimer.may_await_writes.set(false);
         self.reclaimer.shortages.set(self.state.shared.memory.shortages());

@@ -39,7 +39,8 @@ pub(super) fn wanted_bytes(space: DiskSpace) -> u64 {
     (space.total / SPACE_PART).min(SPACE_WANTED_MAX)
 }
 
-/// When data hidden now will be freed, if the node keeps running and its clock is right.
+/// The time, as text, at which data that expires now will be deleted from disk, if the node keeps
+/// running and its clock is right.
 #[must_use]
 pub fn until(free_after: Duration) -> String {
     let free_after_ns = i64::try_from(free_after.as_nanos()).unwrap_or(i64::MAX);
@@ -120,7 +121,8 @@ impl Retention {
         self.expired_bytes.update(|bytes| bytes + freed);
     }
 
-    /// Frees hidden files whenever the disk has little space; never returns.
+    /// Deletes expired files before the end of their grace period whenever the disk has little
+    /// space; never returns.
     #[boxed]
     pub async fn free_when_short(&self) {
         loop {
@@ -151,8 +153,9 @@ impl Retention {
         }
     }
 
-    /// The files that snapshots also link, in namespaces with hidden files. Removing them would
-    /// free no space, and would lose data that a longer retention could bring back.
+    /// The files that snapshots also link, in namespaces with expired files that are still on disk.
+    /// Removing them would free no space, and would lose data that a longer retention could bring
+    /// back.
     async fn files_in_snapshots(&self) -> BTreeSet<NamespaceFile> {
         let mut found = BTreeSet::new();
         if snapshots::names(&self.state.shared.data_dir).await.is_ok_and(|names| names.is_empty()) {
@@ -171,7 +174,8 @@ impl Retention {
         found
     }
 
-    /// Updates which samples are hidden, and logs newly hidden ones.
+    /// Updates the record of which block files are past retention, and so hidden from queries but
+    /// still on disk. Logs newly hidden ones.
     pub(super) fn note_hidden(&self) {
         let now_ns = time::wall_ns();
         let store = self.state.store.borrow();
@@ -245,7 +249,8 @@ impl Retention {
         );
     }
 
-    /// The count and total size of a namespace's hidden files that this core owns.
+    /// The count and total size of a namespace's expired files that are still on disk, and that
+    /// this core is responsible for.
     #[must_use]
     pub fn hidden(&self, namespace: NamespaceId) -> (u64, u64) {
         let retained = self.retained.borrow();
@@ -254,9 +259,10 @@ impl Retention {
 
     /// A timestamp before which all samples are permanently deleted, or about to be.
     ///
-    /// It lies one maximum period (14 days) before the retention limit, and two with a bucket,
-    /// since a file stays until its last sample has expired. It is rounded down to the start of a
-    /// block, because searches list the series of a block until the whole block has expired.
+    /// It lies 14 days (the longest time range of a file) before the retention limit, or 28 days
+    /// with a bucket, since a file stays until its last sample has expired. It is rounded down to
+    /// the start of a block, because searches list the series of a block until the whole block has
+    /// expired.
     #[must_use]
     pub fn gone_before(&self, namespace: NamespaceId) -> i64 {
         let store = self.state.store.borrow();

@@ -79,8 +79,8 @@ impl Scrubber {
         all.filter(|(_, name, _)| name.part.is_owned_by(core, shards)).collect()
     }
 
-    /// Scrubs all local files and stubs that overlap `period` now. Call it when corruption was
-    /// found in one of them.
+    /// Scrubs at once all local files that overlap the time range `period`, including the local
+    /// indexes of objects in the bucket. Call it when corruption was found in one of them.
     #[boxed]
     pub async fn scrub_now(&self, period: Period) {
         for (namespace, name, bytes) in self.own_files() {
@@ -100,7 +100,7 @@ impl Scrubber {
         let Some(file) = self.listed(namespace, name) else { return false };
         let was_open = file.opened().is_some();
         let read = async {
-            // A stub is verified by opening it.
+            // A stub (the local index of an object in the bucket) is verified by opening it.
             if name.is_stub() {
                 file.close();
             }

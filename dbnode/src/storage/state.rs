@@ -148,8 +148,8 @@ impl CoreState {
         })
     }
 
-    /// The cutoffs of the retention rules in a namespace. `None` if the rules hide no sample at or
-    /// after `from_ns`.
+    /// The cutoffs of the retention rules in a namespace: for each series, the time before which
+    /// its samples are hidden. `None` if the rules hide no sample at or after `from_ns`.
     pub(super) fn cutoffs(&self, namespace: NamespaceId, from_ns: i64) -> Option<Cutoffs> {
         self.catalog.borrow().cutoffs(namespace, from_ns, || self.now_ns())
     }
@@ -163,7 +163,7 @@ impl CoreState {
         (period.first_ns < cutoffs.latest()).then_some(cutoffs)
     }
 
-    /// The blocks of a file that spans `period`.
+    /// Splits the time range `period` of a file into the namespace's blocks.
     pub(super) fn blocks_of(&self, period: Period) -> Vec<Period> {
         let store = self.store.borrow();
         let Some(store) = store.namespace(period.namespace) else { return vec![period] };
@@ -186,7 +186,8 @@ impl CoreState {
     #[cold]
     pub(super) fn invalidate_digests(&self, namespace: NamespaceId, samples: &[Sample]) {
         let written = Period::of_samples(namespace, samples);
-        // Downsampling rules may send the samples to the hidden inputs namespace instead.
+        // Downsampling rules may send the samples to the hidden namespace of downsampling inputs
+        // instead.
         let inputs = self.catalog.borrow().downsampling.inputs.unwrap_or(namespace);
         let written = [written, Period { namespace: inputs, ..written }];
         self.digests.borrow_mut().forget(|block| block.touches(&written));

@@ -90,8 +90,8 @@ impl Transfers {
         ShardRange::of_core(self.state.core, self.state.shared.shards.core_count)
     }
 
-    /// The blocks in the time range `group` of some files: one block, or several for a merged
-    /// period.
+    /// The blocks in the time range `group` of some files: one block, or several if consecutive
+    /// blocks were merged into one file.
     #[must_use]
     pub fn blocks_of(&self, group: Period) -> Vec<Period> {
         self.state.blocks_of(group)

@@ -24,7 +24,7 @@ const LABEL_BYTES_AT_ONCE: usize = 1 << 20;
 /// series table and the index of the aggregated namespace.
 const LABEL_COPIES: u64 = 3;
 
-/// Whether `values` are enough for one write.
+/// Whether enough downsampled `values` have been collected to store them in one write.
 fn is_full(values: &WindowValues) -> bool {
     let label_bytes: usize = values.stored.values().map(|batch| batch.buffer.len()).sum();
     values.count >= VALUES_AT_ONCE || label_bytes >= LABEL_BYTES_AT_ONCE
@@ -41,7 +41,8 @@ fn not_stored(error: impl Display) -> FetchError {
 impl WindowManager {
     /// Runs a downsampling job on this core. Passes the downsampled values of single series to
     /// `deliver`, and replies with this core's contributions to rollups. `read_other_side` fetches
-    /// samples that only the aggregator tier has, or on a tier, only the storage nodes.
+    /// samples that only the dedicated aggregators have, or, if this node is an aggregator, that
+    /// only the storage nodes have.
     pub async fn sum_windows<E: Display>(
         &self,
         pending: CoreRequest<SumWindows>,
@@ -62,8 +63,8 @@ impl WindowManager {
         }
     }
 
-    /// One try at [`Self::sum_windows`]. `None` if the summaries in memory became unusable
-    /// meanwhile, so that the job must be repeated.
+    /// One try at [`Self::sum_windows`]. `None` if the per-window aggregates in memory became
+    /// unusable meanwhile, so that the job must be repeated.
     async fn sum_once<E: Display>(
         &self,
         pending: &CoreRequest<SumWindows>,
@@ -89,8 +90,8 @@ impl WindowManager {
             if !self.add_cached(pending, &mut builder, deliver).await? {
                 return Ok(None);
             }
-            // The series without usable summaries are read from storage. They match both the
-            // builder's selector and the request's, so the two are combined.
+            // The series without usable aggregates in memory are read from storage. They match both
+            // the builder's selector and the request's, so the two are combined.
             selector = builder.next_pass().map(|own| [own, read.matchers.clone()].concat());
         }
         let passes = match look {
@@ -102,8 +103,8 @@ impl WindowManager {
             let Some(matchers) = selector else { break };
             builder.look = *pass;
             let range_ns = window_job.range_ns(config, *pass);
-            // The request includes the other side's samples only for the short lookback, so fetch
-            // them for the long one.
+            // The request includes the samples of the nodes that downsampled before (aggregators or
+            // storage nodes) only for the short lookback, so fetch them for the long one.
             let mut other_side = None;
             if is_alone && *pass == Lookback::Far {
                 let matchers = matchers.clone();
@@ -156,8 +157,8 @@ impl WindowManager {
         Ok(budget)
     }
 
-    /// Adds the series whose window summaries are in memory to `builder`. Returns false if the
-    /// summaries became unusable meanwhile.
+    /// Adds the series whose per-window aggregates are in memory to `builder`. Returns false if
+    /// these aggregates became unusable meanwhile.
     async fn add_cached<E: Display>(
         &self,
         pending: &CoreRequest<SumWindows>,

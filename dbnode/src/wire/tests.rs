@@ -479,7 +479,8 @@ fn a_request_may_lack_fields_or_have_unknown_ones() {
     assert_eq!(read, Ok((Newer { kept, ..Newer::default() }, true)));
 }
 
-/// A fragment within a request may get new fields at its end.
+/// The query fragment (the part of a query that a core evaluates) within a request may get new
+/// fields at its end.
 #[test]
 fn a_field_may_be_longer() {
     struct Newer {

@@ -32,8 +32,8 @@ pub(crate) struct Core {
     pub(crate) dir: TempDir,
 }
 
-/// A namespace with a retention of 48 hours and no write window. It has raw samples if `resolution`
-/// is `None`, and is aggregated otherwise.
+/// A namespace with a retention of 48 hours and no limit on how far a sample's timestamp may be
+/// from now. It has raw samples if `resolution` is `None`, and is aggregated otherwise.
 #[must_use]
 pub(crate) fn namespace(id: u32, resolution: Option<Span>, holds_all: bool) -> Namespace {
     let retention = Span::from_s(48 * 3600);

@@ -29,8 +29,8 @@ const CELLS_FREE: usize = 1024;
 /// The usual maximum size of the length fields that precede an encoded value.
 const LENGTH_BYTES: usize = 4;
 
-/// The order in which rows are pushed: by metric name, then by canonical bytes. Series without a
-/// metric name come first.
+/// The order in which series are added to a block file's index: by metric name, then by their
+/// encoded labels. Series without a metric name come first.
 #[must_use]
 pub fn table_order(a: &[u8], b: &[u8]) -> Ordering {
     metric_name(a).cmp(metric_name(b)).then_with(|| a.cmp(b))
@@ -172,7 +172,8 @@ impl TableBuilder {
         size.finishing_bytes()
     }
 
-    /// Adds a row. Rows that come in [`table_order`] take the least space.
+    /// Adds a series with the encoded labels `canonical` as the next row. Rows that come in
+    /// [`table_order`] take the least space.
     ///
     /// # Panics
     /// If `canonical` is not a canonical block (see [`m3_metric::labels`]), or there are
@@ -193,7 +194,8 @@ impl TableBuilder {
             }
         }
 
-        // A reader relies on the rows of a group being different (see `layout`).
+        // A reader relies on the rows of a group (consecutive series of one metric) being different
+        // (see `layout`).
         let must_close =
             metric != self.open_metric || self.row == self.row_before || self.is_sparse_with_row();
         if self.open.rows > 0 && must_close {
@@ -295,7 +297,8 @@ impl TableBuilder {
         self.open.rows += 1;
     }
 
-    /// Ends the open group.
+    /// Finishes the current group of consecutive series of one metric. If an earlier group has the
+    /// same labels apart from the metric name, that group is reused.
     fn close(&mut self) {
         let mut group = std::mem::take(&mut self.open);
         self.open_labels = 0;

@@ -79,8 +79,8 @@ impl Session {
         let expires_ns = i64::try_from(expires.as_nanosecond()).unwrap_or(i64::MAX);
         let now_ns = time::wall_ns();
         let renew_ns = match expires_ns.saturating_sub(now_ns) {
-            // They seem to have expired, but use them and let the storage decide: the local clock
-            // may be wrong, and AWS extends sessions during outages.
+            // The credentials seem to have expired, but use them and let the storage decide: the
+            // local clock may be wrong, and AWS extends sessions during outages.
             ..=0 => now_ns.saturating_add(RENEW_AGAIN_NS),
             left_ns => expires_ns - RENEW_BEFORE_NS.min(left_ns / 2),
         };
@@ -126,8 +126,8 @@ impl Provider {
         self.source.name()
     }
 
-    /// Whether the source may have a new key before the current key expires, so that a denied
-    /// request is worth another fetch.
+    /// Whether the source of the credentials may have a new key before the current key expires, so
+    /// that a denied request is worth another fetch.
     pub(crate) const fn may_rotate(&self) -> bool {
         matches!(self.source, Source::Profile(..) | Source::Process(_) | Source::AssumedRole(..))
     }

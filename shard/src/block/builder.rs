@@ -89,7 +89,7 @@ impl BlockBuilder {
         Self::with_header(content, &header, name.identity(namespace))
     }
 
-    /// A builder for an object.
+    /// A builder for a block file that is stored as an object in the bucket.
     #[must_use]
     pub fn for_object(object: &Descriptor, shards: ShardMap) -> Self {
         let (start_ns, last_ns) = object.range_ns;
@@ -136,7 +136,7 @@ impl BlockBuilder {
     }
 
     /// Like [`Self::push`], with the histograms that placeholder values refer to, and optionally
-    /// the details of each sample.
+    /// the start timestamp and write time of each sample (`details`).
     ///
     /// # Panics
     /// If there is no sample.
@@ -245,8 +245,8 @@ impl Timelines {
         let hash = self.hasher.hash_one(times_ns);
         let Self { bytes, each, by_hash, decoded_ns, .. } = self;
 
-        // Compare by decoding the known timeline, which takes a tenth of the time of encoding the
-        // new timestamps.
+        // Compare by decoding the stored list of timestamps, which takes a tenth of the time of
+        // encoding the new timestamps.
         let is_same = |(other, number): &(u64, u32)| {
             let timeline = &mut each[*number as usize];
             if *other != hash || timeline.count != times_ns.len() {

@@ -54,7 +54,7 @@ impl DeletedSamples {
 
     /// The `rows` (series) that may have no sample left, which only reading their samples can tell.
     /// Their first and last samples are in the range of deletions, but of different deletions, or
-    /// of one that depends on stamps.
+    /// of one that applies only to samples written before a certain time.
     #[must_use]
     pub fn unresolved(&self, rows: &Postings) -> Postings {
         rows.and(&self.first_covered).and(&self.last_covered).and_not(&self.whole)
@@ -133,7 +133,8 @@ impl DeletedSamples {
     }
 
     /// Removes the samples of series `row` that were written before a deletion which covers them,
-    /// according to their stamps. `runs` holds exactly the file's samples of that series.
+    /// according to the write times stored with them. `runs` holds exactly the file's samples of
+    /// that series.
     pub(crate) fn strip_by_stamps(&self, row: u32, runs: &mut Runs) {
         for (rows, cover) in &self.by_stamps {
             if rows.contains(SeriesOrdinal(row)) {
@@ -143,7 +144,7 @@ impl DeletedSamples {
         }
     }
 
-    /// Removes the deleted samples of series `row` from the current run.
+    /// Removes the deleted samples of series `row` from those that were last added to `runs`.
     pub(crate) fn strip(&self, row: u32, runs: &mut Runs) {
         for (rows, (from_ns, to_ns)) in &self.parts {
             if rows.contains(SeriesOrdinal(row)) {

@@ -53,7 +53,7 @@ impl BlockError {
         matches!(self, Self::Io(error) if error.kind() == io::ErrorKind::NotFound)
     }
 
-    /// The object that is missing or corrupt, if that is the error.
+    /// The object in the bucket that is missing or corrupt, if that is the error.
     #[must_use]
     pub const fn lost_object(&self) -> Option<ObjectId> {
         match self {
@@ -62,8 +62,8 @@ impl BlockError {
         }
     }
 
-    /// Turns corruption into an error of the bucket's `object`, so that the intact local stub is
-    /// not quarantined. Other errors stay as they are.
+    /// Turns corruption into an error of the bucket's `object`, so that the intact local stub (the
+    /// object's index file) is not quarantined. Other errors stay as they are.
     pub(super) fn in_object(self, object: ObjectId) -> Self {
         if self.is_corruption() {
             Self::CorruptObject { object, source: self.into() }

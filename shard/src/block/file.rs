@@ -47,7 +47,8 @@ pub struct Health {
 }
 
 impl Health {
-    /// Takes note of a read that has failed.
+    /// Records whether a failed read shows that the local file is corrupt, or that its object in
+    /// the bucket is lost.
     pub fn note(&self, error: &BlockError) {
         self.is_corrupt.update(|before| before || error.is_corruption());
         if error.lost_object().is_some() {
@@ -67,8 +68,8 @@ impl Health {
         self.is_corrupt.get()
     }
 
-    /// The error text, if the object of this stub was found missing or corrupt in the last 30
-    /// seconds.
+    /// The error text, if this file's object in the bucket was found missing or corrupt in the last
+    /// 30 seconds.
     #[must_use]
     pub fn lost(&self) -> Option<String> {
         let lost = self.lost.borrow();
@@ -105,13 +106,14 @@ pub struct BlockFile {
 }
 
 impl BlockFile {
-    /// The description of the object in the bucket, if this file is a stub.
+    /// The description of the object in the bucket, if this file is a stub: the local index of such
+    /// an object.
     #[must_use]
     pub fn stub(&self) -> Option<&Stub> {
         self.stub.as_deref()
     }
 
-    /// The shard mapping that the file was written with.
+    /// The assignment of series to shards and cores that the file was written with.
     #[must_use]
     pub const fn shard_map(&self) -> ShardMap {
         self.shards
@@ -123,13 +125,15 @@ impl BlockFile {
         &self.labels
     }
 
-    /// The highest stamp in the file; zero if no sample has one.
+    /// The latest write time (stamp) of any sample in the file; zero if no sample has one. Replicas
+    /// store such times to resolve conflicts.
     #[must_use]
     pub const fn stamp_ms_max(&self) -> i64 {
         self.stamp_ms_max
     }
 
-    /// The kinds of data that the file may contain.
+    /// The kinds of data that the file may contain besides floats, such as native histograms or
+    /// start timestamps.
     #[must_use]
     pub const fn content(&self) -> Content {
         self.content
@@ -171,7 +175,8 @@ impl BlockFile {
         Some((timeline.first_ns, timeline.last_ns))
     }
 
-    /// The size of the file, or of the object of a stub.
+    /// The size of the file. For a stub (the local index of an object in the bucket), the size of
+    /// the object.
     #[must_use]
     pub const fn file_bytes(&self) -> u64 {
         self.page_count * PAGE_BYTES as u64
@@ -235,7 +240,8 @@ impl BlockFile {
         found.into_iter().collect()
     }
 
-    /// The hash of the id of series `row` under `shards`. The first call takes some microseconds.
+    /// The hash of the id of series `row` with the hash seed of `shards`. The first call takes some
+    /// microseconds.
     pub fn hash(&self, row: u32, shards: ShardMap) -> Result<u32, BlockError> {
         let known = self.hashes.borrow().get(row as usize).copied().unwrap_or_default();
         let is_alike = shards.hash_seed == self.shards.hash_seed;
@@ -257,13 +263,15 @@ impl BlockFile {
         Ok(hash)
     }
 
-    /// The ordinal that series `row` has in the core's memory, if that is cached.
+    /// The number that the core's in-memory store has for the file's series `row`, if that is
+    /// cached.
     #[must_use]
     pub fn ordinal(&self, row: u32) -> Option<u32> {
         self.ordinals.borrow().get(row as usize).copied().filter(|ordinal| *ordinal != UNKNOWN)
     }
 
-    /// Caches the ordinal that series `row` has in the core's memory.
+    /// Caches `ordinal`, the number that the core's in-memory store has for the file's series
+    /// `row`.
     pub fn remember_ordinal(&self, row: u32, ordinal: u32) {
         let mut ordinals = self.ordinals.borrow_mut();
         if ordinals.is_empty() {

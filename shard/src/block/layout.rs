@@ -31,7 +31,8 @@ pub enum Content {
 }
 
 impl Content {
-    /// The content of files of this version of the format.
+    /// The kinds of data that a block file with this format version may contain. `None` for an
+    /// unknown version, and for that of objects in the bucket.
     pub(super) const fn of_version(version: u32) -> Option<Self> {
         match version {
             1 => Some(Self::Floats),
@@ -91,7 +92,7 @@ impl Header {
         }
     }
 
-    /// The shard mapping that the file was written with.
+    /// The assignment of series to shards and cores that the file was written with.
     pub(super) fn shards(&self) -> ShardMap {
         ShardMap {
             // This program never writes a file with zero shards or cores.

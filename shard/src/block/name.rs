@@ -55,7 +55,8 @@ record!(BlockName { start_ns, last_ns, part, volume });
 record!(Volume { epoch, number, merges });
 
 impl Volume {
-    /// The volume of a new stub.
+    /// The position in write order for a new stub (the local index of an object in the bucket). A
+    /// special range of `merges` marks the file as a stub.
     #[must_use]
     pub const fn of_stub(epoch: u32, number: u32) -> Self {
         Self { epoch, number, merges: STUB_MERGES.start }
@@ -63,14 +64,15 @@ impl Volume {
 }
 
 impl BlockName {
-    /// Whether the file is the stub of an object.
+    /// Whether the file is a stub: it has only the labels and the index of an object in the bucket,
+    /// and no samples.
     #[must_use]
     pub const fn is_stub(&self) -> bool {
         STUB_MERGES.start <= self.volume.merges && self.volume.merges < STUB_MERGES.end
     }
 
-    /// How often the file was rewritten: `merges` without the offset that marks a stub or a
-    /// downloaded stub.
+    /// How often the file was rewritten: `merges` without the offset that marks a stub (the local
+    /// index of an object in the bucket) or a file that was downloaded to replace one.
     #[must_use]
     pub const fn compactions(&self) -> u32 {
         self.volume.merges % STUB_MERGES.start
@@ -82,7 +84,8 @@ impl BlockName {
         Self { volume: Volume { merges: self.volume.merges + 1, ..self.volume }, ..*self }
     }
 
-    /// The name of the local file that replaces this stub.
+    /// The name of the full block file that replaces this stub (the local index of an object) when
+    /// the object is downloaded from the bucket.
     #[must_use]
     pub const fn downloaded(&self) -> Self {
         let merges = self.volume.merges + (STUB_MERGES.end - STUB_MERGES.start);
@@ -150,8 +153,9 @@ impl BlockName {
     }
 
     /// Whether the time range of this file includes that of `other`, and their shard ranges
-    /// overlap. For example, a merged period encloses a file with late samples of one of its
-    /// blocks. Always false if either file is a stub.
+    /// overlap. For example, a file that 14 blocks were merged into encloses a later file of one of
+    /// these blocks. Always false if either file is a stub (the local index of an object in the
+    /// bucket).
     #[must_use]
     pub fn encloses(&self, other: &Self) -> bool {
         self.start_ns <= other.start_ns

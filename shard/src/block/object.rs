@@ -171,14 +171,15 @@ impl Stub {
         ObjectRef { id: self.object.id, bytes: self.object_bytes }
     }
 
-    /// Whether the node reads all shards of the object.
+    /// Whether the node reads all shards of the object in the bucket that this stub stands for.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         self.shards.is_all() || self.shards.includes(&self.object.shards)
     }
 
-    /// The shards in which the stub may have series, in a placement with `count` shards. All
-    /// shards, if the stub was written under another number of shards.
+    /// The shards in which this stub (the local index of an object in the bucket) may have series,
+    /// in a placement with `count` shards. All shards, if the stub was written under another number
+    /// of shards.
     #[must_use]
     pub fn shards_in(&self, count: u32) -> ShardSet {
         if self.shards.of() == count { self.shards.clone() } else { ShardSet::all(count) }

@@ -71,7 +71,8 @@ pub fn encode_smallest(times_ns: &[i64], out: &mut Vec<u8>) {
 
 /// Decodes a column of `count` times, and appends them to `out`.
 ///
-/// If the bytes are not a column of `count` times; `out` may then have some times more.
+/// Fails if the bytes are not a column of `count` times. Some times may have been appended to `out`
+/// by then.
 pub fn decode(bytes: &[u8], count: usize, out: &mut Vec<i64>) -> Result<(), CorruptColumn> {
     decode_range(bytes, count, 0..count, out)
 }

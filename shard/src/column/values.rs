@@ -165,9 +165,10 @@ impl Decimals {
     }
 }
 
-/// Divides the mantissas by the greatest common divisor of their differences. Returns that unit and
-/// the common remainder: 4099, 8195 and 12291 become 1, 2 and 3, with the result `(4096, 3)`. If
-/// only a few mantissas prevent a far larger unit, they are added to the exceptions in `apart`.
+/// Divides the `mantissas` (a column's values, scaled to integers) by the greatest common divisor
+/// of their differences. Returns that unit and the common remainder: 4099, 8195 and 12291 become 1,
+/// 2 and 3, with the result `(4096, 3)`. If only a few mantissas prevent a far larger unit, they
+/// are listed in `apart`, the indexes of the values that are stored separately.
 fn take_unit(mantissas: &mut [i64], apart: &mut Vec<usize>) -> (u64, i64) {
     let mut unit = unit_of(mantissas);
     let later = &mantissas[mantissas.len() / 2..];
@@ -189,8 +190,8 @@ fn take_unit(mantissas: &mut [i64], apart: &mut Vec<usize>) -> (u64, i64) {
                 last = *mantissa;
             }
 
-            // An index may be listed twice: an existing exception repeats the previous mantissa,
-            // which may be one that does not fit the unit.
+            // An index may be listed twice: a value that is stored separately already has the
+            // previous mantissa as its placeholder, which may be one that does not fit the unit.
             apart.sort_unstable();
             apart.dedup();
         }
@@ -232,8 +233,8 @@ fn unit_of(mantissas: &[i64]) -> i64 {
 /// Decodes the values `range` of a column of `count` values, and appends them to `out`. Only the
 /// pages that the range touches are decoded.
 ///
-/// If the bytes are not a column of at least `range.end` values; `out` may then have some values
-/// more.
+/// Fails if the bytes are not a column of at least `range.end` values. Some values may have been
+/// appended to `out` by then.
 pub fn decode(
     bytes: &[u8],
     count: usize,
@@ -343,8 +344,9 @@ fn add_distances(distances: &[i64], values: &mut [f64]) {
     }
 }
 
-/// Reads the exceptions of a page of `count` values, and writes them over their placeholders in
-/// `values`. `values` holds the part of the page from index `start` on.
+/// Reads the values that are stored separately, such as stale markers, for a page of `count`
+/// values, and writes them over their placeholders in `values`. `values` holds the part of the page
+/// from index `start` on.
 fn read_exceptions(
     source: &mut Source,
     count: usize,

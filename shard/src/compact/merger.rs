@@ -102,7 +102,8 @@ impl Inputs {
         Self { has_room, ..self }
     }
 
-    /// The kinds of data that the files may contain.
+    /// The kinds of data that the files may contain besides floats, such as native histograms or
+    /// start timestamps.
     #[must_use]
     pub fn content(&self) -> Content {
         self.each.iter().map(|input| input.file.content()).max().unwrap_or_default()

@@ -165,8 +165,8 @@ async fn read_found(
 ) -> SampleMap {
     let by_labels = read_by(store, matchers, range_ns, &found, false).await;
     if with(store, |store| store.moves()) == found.moves {
-        // Reads twice, because the first read makes the files cache ordinals, which the second read
-        // uses.
+        // Reads twice, because the first read makes the files cache their series' numbers in
+        // memory, which the second read uses.
         for _ in 0..2 {
             assert_eq!(read_by(store, matchers, range_ns, &found, true).await, by_labels);
         }
@@ -298,8 +298,8 @@ async fn merge(store: &RefCell<CoreStore>, helper: &Helper, random: &mut Random)
     }
 }
 
-/// Deletes a job's samples in a random range. `epoch` and `number` identify the last volume that
-/// the core began to write.
+/// Deletes a job's samples in a random range. `epoch` and `number` identify the last block file
+/// that the core began to write.
 async fn delete(
     store: &RefCell<CoreStore>,
     random: &mut Random,

@@ -49,7 +49,7 @@ impl Eviction {
     }
 
     /// The label names of the series in `among`. Both the old index and the `new` one are searched,
-    /// since `among` may have ordinals from before or after a move.
+    /// since `among` may have series numbers from before or after the eviction has renumbered them.
     pub(super) fn label_names(&self, new: &Index, among: &Postings) -> Vec<String> {
         union(self.index.label_names(Some(among)), new.label_names(Some(among)))
     }
@@ -108,7 +108,8 @@ impl NamespaceStore {
             || self.table.hot(series).route() == SampleRoute::HandedBack
     }
 
-    /// The number and label size of the series with these ordinals that have no samples in memory.
+    /// The number and label size of the series in the range `series` that have no samples in
+    /// memory.
     #[must_use]
     pub fn count_unused(&self, series: Range<u32>) -> SeriesSize {
         let mut unused = SeriesSize::default();
@@ -118,7 +119,7 @@ impl NamespaceStore {
         unused
     }
 
-    /// How many series were moved or evicted since startup.
+    /// How many series evictions have renumbered or removed since startup.
     #[must_use]
     pub const fn moves(&self) -> u64 {
         self.moves
@@ -137,7 +138,7 @@ impl NamespaceStore {
 
     /// Begins an eviction of the series without samples. [`Self::collect`] carries it out.
     ///
-    /// The caller guarantees that no flush runs until all series have moved.
+    /// The caller guarantees that no flush runs until all surviving series have been renumbered.
     ///
     /// # Panics
     /// If an eviction is in progress already.
@@ -152,8 +153,8 @@ impl NamespaceStore {
             Some(Eviction { index, left, last: (NO_SUCCESSOR, NO_SUCCESSOR), removed: 0 });
     }
 
-    /// Processes the next `count` series of the eviction: a series with samples moves to a new
-    /// ordinal, and any other is removed. Returns whether series are left.
+    /// Processes the next `count` series of the eviction: a series with samples gets a new number,
+    /// and any other is removed. Returns whether series are left.
     pub fn collect(&mut self, count: u32) -> bool {
         for _ in 0..count {
             let Some(eviction) = &mut self.eviction else { return false };
@@ -199,7 +200,8 @@ impl NamespaceStore {
         }
     }
 
-    /// The current ordinal of `series`. Re-adds the series if it was evicted.
+    /// The number that `series` has after an eviction has renumbered the series. Adds the series
+    /// again if it was evicted.
     pub(super) fn follow_move(&mut self, series: u32) -> u32 {
         if let Some(ordinal) = self.table.current(series) {
             return ordinal;
@@ -215,25 +217,26 @@ impl NamespaceStore {
         ordinal
     }
 
-    /// Whether all series are moved or evicted, and [`Self::end_eviction`] has not been called.
+    /// Whether an eviction has renumbered or removed all series, and [`Self::end_eviction`] has not
+    /// been called.
     #[must_use]
     pub fn is_collected(&self) -> bool {
         self.eviction.as_ref().is_some_and(|eviction| eviction.left.is_empty())
     }
 
-    /// The ordinal that `series` has now, since an eviction gives the active series new ordinals.
-    /// `None` if the series was evicted.
+    /// The number that `series` has now, since an eviction renumbers the active series. `None` if
+    /// the series was evicted.
     #[must_use]
     pub(crate) fn current(&self, series: u32) -> Option<u32> {
         self.table.current(series)
     }
 
-    /// Forgets the ordinals from before the eviction and returns what can be freed.
+    /// Forgets the series numbers from before the eviction and returns what can be freed.
     ///
-    /// The caller guarantees that no query and no other core still holds such an ordinal.
+    /// The caller guarantees that no query and no other core still holds such a number.
     ///
     /// # Panics
-    /// If series are yet to move.
+    /// If series are yet to be renumbered.
     pub fn end_eviction(&mut self) -> OldSeries {
         assert!(self.is_collected(), "all series have moved");
         let first = SeriesOrdinal(self.table.ordinals().start);

@@ -31,7 +31,7 @@ pub struct SeriesSize {
 }
 
 impl SeriesSize {
-    /// About the memory that they take, without their samples.
+    /// About the memory that these series take, without their samples.
     #[must_use]
     pub const fn bytes(self) -> u64 {
         self.count * SERIES_BYTES + self.label_bytes
@@ -97,7 +97,8 @@ pub(super) struct FrozenFlush {
 }
 
 impl NamespaceStore {
-    /// Turns the estimate of the next flush into that of the running one.
+    /// When a flush begins, records its estimated memory and series count, and starts the estimate
+    /// for the next flush from the current index.
     pub(super) fn freeze_footprint(&mut self) {
         let FrozenIndex { series, written_again, .. } = self.frozen_index;
         let series = self.index.series_count().saturating_sub(series) + written_again;
@@ -114,7 +115,7 @@ impl NamespaceStore {
         bytes - bytes / 2 / series.max(1) * copied.min(series)
     }
 
-    /// All series in memory.
+    /// The number of all series in memory, and the total size of their labels.
     #[must_use]
     pub fn series_size(&self) -> SeriesSize {
         SeriesSize { count: self.series_count().into(), label_bytes: self.label_bytes() }

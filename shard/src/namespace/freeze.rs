@@ -49,9 +49,9 @@ struct FrozenSeries {
 }
 
 impl NamespaceStore {
-    /// Ends the current generation of samples, in constant time. Call this together with the commit
-    /// log's cut, without a yield in between, and only after [`Self::drop_written`] was called for
-    /// all series.
+    /// Sets the samples written so far aside (freezes them) for a flush, in constant time. Call
+    /// this together with marking the same point in the commit log (its cut), without a yield in
+    /// between, and only after [`Self::drop_written`] was called for all series.
     pub fn freeze(&mut self) {
         debug_assert!(self.deferred.is_none(), "deferred writes are stored before a freeze");
         debug_assert!(
@@ -65,7 +65,8 @@ impl NamespaceStore {
         self.late.rotate_left(1);
         self.histograms.rotate_left(1);
 
-        // The rotation reuses the oldest generation, in which entries of evicted series may remain.
+        // The rotation reuses the buffers of the oldest flushed samples, in which entries of
+        // evicted series may remain.
         self.histograms[State::Current as usize].clear();
         self.details.rotate_left(1);
         self.details[State::Current as usize].clear();
@@ -82,8 +83,8 @@ impl NamespaceStore {
     }
 
     /// Whether a block that the range touches may have samples that are in no block file: it has
-    /// got samples since the last freeze. While the flush of that freeze `is_running`, the frozen
-    /// samples count too.
+    /// got samples since the last flush began. While that flush `is_running`, the samples that it
+    /// is writing count too.
     #[must_use]
     pub fn has_unflushed(&self, (from_ns, to_ns): (i64, i64), is_running: bool) -> bool {
         let blocks = self.blocks.number_of(from_ns)..=self.blocks.number_of(to_ns);
@@ -91,12 +92,14 @@ impl NamespaceStore {
         unflushed.any(|block| blocks.contains(block))
     }
 
-    /// The kinds of data that the frozen samples may contain.
+    /// The kinds of data, such as native histograms or start timestamps, that the samples set aside
+    /// (frozen) for the current flush may contain.
     #[must_use]
     pub fn frozen_content(&self) -> Content {
         let frozen = State::Frozen as usize;
-        // A replica never uses split times: its files may be copied to nodes of the previous
-        // release, which cannot read them.
+        // A replica never uses the encoding that stores the milliseconds and nanoseconds of
+        // timestamps apart: its files may be copied to nodes of the previous release, which cannot
+        // read them.
         if !self.volumes.is_replica() && self.details[frozen].has_intervals() {
             Content::SplitTimes
         } else if !self.stamps[frozen].is_empty() {
@@ -110,7 +113,7 @@ impl NamespaceStore {
         }
     }
 
-    /// Copies the frozen samples of `series` to `out`.
+    /// Copies to `out` the samples of `series` that are set aside (frozen) for the current flush.
     pub fn copy_frozen(&mut self, series: &[u32], out: &mut FrozenBatch) {
         for some in series.chunks(WARMED_AT_ONCE) {
             self.warm_frozen(some);
@@ -190,8 +193,9 @@ impl NamespaceStore {
         self.blocks.bounds(ts_ns)
     }
 
-    /// The blocks of a file whose first and last timestamp are `span_ns`: several for a merged
-    /// period. A file that does not align with the current block size counts as one block.
+    /// The blocks of a file whose first and last timestamp are `span_ns`: several if consecutive
+    /// blocks were merged into the file. A file that does not align with the current block size
+    /// counts as one block.
     pub fn blocks_of(&self, span_ns: (i64, i64)) -> impl Iterator<Item = (i64, i64)> {
         let count = self.block_count(span_ns);
         let first = if count == 1 { span_ns } else { self.block_bounds(span_ns.0) };
@@ -199,7 +203,7 @@ impl NamespaceStore {
         std::iter::successors(Some(first), next).take(count as usize)
     }
 
-    /// The number of [`Self::blocks_of`].
+    /// The number of blocks that [`Self::blocks_of`] returns for a file with this time range.
     pub(super) fn block_count(&self, (first_ns, last_ns): (i64, i64)) -> i32 {
         let count = self.blocks.number_of(last_ns) - self.blocks.number_of(first_ns) + 1;
         let is_period = (2..=BLOCKS_PER_FILE_MAX).contains(&i64::from(count))
@@ -221,7 +225,7 @@ impl FrozenBatch {
         self.series.is_empty()
     }
 
-    /// Empties it, and keeps its memory.
+    /// Empties the batch, and keeps its memory for reuse.
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.streams.clear();
@@ -232,7 +236,7 @@ impl FrozenBatch {
         self.series.clear();
     }
 
-    /// Bytes that it takes.
+    /// The approximate size of the batch in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         let histograms = self.histograms.iter().map(|page| page.bytes.len());

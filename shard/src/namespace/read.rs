@@ -124,7 +124,8 @@ impl NamespaceStore {
         Ok(())
     }
 
-    /// Adds the samples of `series` that are in memory to the runs of `out`.
+    /// Adds the samples of `series` that are in memory to `out.runs`, which merges them with the
+    /// samples already there.
     pub fn read_into(
         &self,
         series: SeriesOrdinal,
@@ -197,8 +198,9 @@ impl NamespaceStore {
     }
 }
 
-/// The states under which a series has filed its samples of the generation `state`. A series that
-/// `is_behind` has not applied the last freeze yet, so its frozen samples are still filed as
+/// The states under which a series has stored those of its samples that are really in `state`:
+/// flushed, frozen (set aside for the last flush), or current. A series that `is_behind` has not
+/// yet been updated for the start of the last flush, so its frozen samples are still stored as
 /// current, and its flushed samples partly as frozen.
 const fn held_as(state: State, is_behind: bool) -> &'static [State] {
     match (state, is_behind) {

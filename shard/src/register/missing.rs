@@ -131,14 +131,16 @@ fn missing(
     let volume_epoch = owners().map(|owner| owner.volume_epoch).max().unwrap_or_default();
     let is_newer = |(_, name): &NamespaceFile| name.volume.epoch > volume_epoch;
     if found.log.last_epoch > last.epoch || found.files.iter().any(is_newer) {
-        // A release that writes no registers has run on the directory since, so they are outdated.
+        // A release that writes no registers (the cores' lists of files that must exist) has run on
+        // the directory since, so they are outdated.
         return Vec::new();
     }
 
-    // At a start, each core writes its register before any file changes. So once all cores of the
-    // last run have a register, ignore the others. Until then the earlier registers apply too. The
-    // core count is compared as well: a start that ended before it wrote a segment has the same
-    // epoch as the next start, and may have left registers for more cores.
+    // At a start, each core writes its register (its list of files that must exist) before any file
+    // changes. So once all cores of the last run have a register, ignore the others. Until then the
+    // earlier registers apply too. The core count is compared as well: a start that ended before it
+    // wrote a segment has the same epoch as the next start, and may have left registers for more
+    // cores.
     let is_of_last = |history: &RegisterHistory| {
         let RegisterOwner { epoch, core_count, .. } = history.register.owner;
         (epoch, core_count) == (last.epoch, last.core_count)
@@ -168,9 +170,10 @@ struct Checker<'a> {
 }
 
 impl Checker<'_> {
-    /// Whether the samples of a listed `file` exist: in the file itself, in a later compaction, in
-    /// the inputs that it was compacted from, or in the commit log that it was flushed from. Only
-    /// the first `until` steps of the register's `history` are searched for the file's origin.
+    /// Whether the samples of a `file` that a register (a core's list of files that must exist)
+    /// names are still there: in the file itself, in a later compaction, in the inputs that it was
+    /// compacted from, or in the commit log that it was flushed from. Only the first `until` steps
+    /// of the register's `history` are searched for the file's origin.
     fn has(&self, file: &NamespaceFile, history: &RegisterHistory, until: usize) -> bool {
         if self.found.files.contains(file) || self.is_merged_since(file) {
             return true;
@@ -187,8 +190,9 @@ impl Checker<'_> {
         step.change.gone.iter().all(|source| self.has(source, history, at))
     }
 
-    /// The existing files that no register lists, that have the same namespace and shard range as
-    /// the given file, and whose time range begins in `starts_ns`.
+    /// The existing files that no register (a core's list of files that must exist) names, that
+    /// have the same namespace and shard range as the given file, and whose time range begins in
+    /// `starts_ns`.
     fn others(
         &self,
         (namespace, name): &NamespaceFile,
@@ -203,8 +207,9 @@ impl Checker<'_> {
         others.map(|(_, found)| *found).filter(move |found| found.part == name.part)
     }
 
-    /// Whether `file` was compacted after the register was copied. That is so if an unlisted
-    /// compacted file covers its time range, and is at its position in write order or later.
+    /// Whether `file` was compacted after the register (the list of files that must exist) was
+    /// copied, in a copy of a running node's directory. That is so if an unlisted compacted file
+    /// covers its time range, and is at its position in write order or later.
     fn is_merged_since(&self, file: &NamespaceFile) -> bool {
         let place = |name: &BlockName| (name.volume.epoch, name.volume.number);
         let is_later = |other: BlockName| {
@@ -253,8 +258,9 @@ impl Checker<'_> {
         Some((first, lacking.next_back().unwrap_or(first)))
     }
 
-    /// Whether there are block files from a flush that the core's register does not list. These
-    /// files were copied later than the register, and may hold the samples of missing log segments.
+    /// Whether there are block files from a flush that the core's register (its list of files that
+    /// must exist) does not name. These files were copied later than the register, and may hold the
+    /// samples of missing log segments.
     fn is_of_later_moment(&self, owner: RegisterOwner) -> bool {
         let part = ShardRange::of_core(CoreId(owner.core), owner.core_count);
         let is_of_run =

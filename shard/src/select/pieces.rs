@@ -94,26 +94,29 @@ impl Pieces {
         };
     }
 
-    /// The numbers of its series.
+    /// The numbers, in the query's selection, of the series in this batch.
     #[must_use]
     pub const fn series(&self) -> Range<usize> {
         self.first_series..self.first_series + self.ends.len()
     }
 
-    /// Its memory once it is loaded, as [`Selection::weight`] counts it.
+    /// The memory of this batch once it is loaded, measured in float samples as by
+    /// [`Selection::weight`].
     #[must_use]
     pub const fn weight(&self) -> u64 {
         self.weight
     }
 
-    /// Whether it has any summary from the cache.
+    /// Whether the batch uses any cached summary (the precomputed aggregates of one series and
+    /// day).
     #[must_use]
     pub const fn has_known(&self) -> bool {
         !self.known.is_empty()
     }
 
-    /// Plans the next series of the selection. Its samples before `from_ns` are always decoded.
-    /// Returns its number of pieces.
+    /// Adds the next series of the selection to the batch. For each piece (one day of the series in
+    /// one file), decides whether it is decoded or replaced by its aggregates. Samples before
+    /// `from_ns` are always decoded. Returns the number of pieces.
     pub fn add_series(
         &mut self,
         (selection, store): (&Selection, &NamespaceStore),
@@ -180,8 +183,9 @@ impl Pieces {
         }
     }
 
-    /// Marks the pieces from index `begin` on for decoding if series number `at` also has samples
-    /// in memory within the piece's time range.
+    /// Marks the pieces (days of a series in one file) from index `begin` on to be decoded instead
+    /// of summarized, if series number `at` also has samples in memory within the piece's time
+    /// range.
     fn decode_where_memory_overlaps(
         &mut self,
         (selection, store): (&Selection, &NamespaceStore),
@@ -203,7 +207,9 @@ impl Pieces {
         Ok(())
     }
 
-    /// Looks up the summaries of the pieces from `begin` on.
+    /// Looks up the cached aggregates of the pieces (days of a series in one file) from index
+    /// `begin` on. A piece without usable ones is decoded, or summarized if it is not cached yet
+    /// and the cache has room.
     fn look_up(&mut self, selection: &Selection, rules: &SummaryRules<'_>, begin: usize) {
         for piece in self.all[begin..].iter_mut().filter(|one| one.action == Action::Summarize) {
             let cache = &selection.files[piece.file as usize].summaries;
@@ -236,11 +242,12 @@ impl Pieces {
         loaded.chunk_by(|a, b| a.file == b.file).map(of_file).collect()
     }
 
-    /// Like [`Selection::gather`], with summaries in `out` for some of the samples. Returns the
-    /// number of samples that were decoded for new summaries.
+    /// Like [`Selection::gather`], with summaries (aggregates of one day in one file) in `out` in
+    /// place of some of the samples. Returns the number of samples that were decoded for new
+    /// summaries.
     ///
     /// `None` if the series has to be read without summaries: it also has native histograms, or a
-    /// sample was written into a summarized piece since the batch was planned.
+    /// sample was written into a summarized day since the batch was planned.
     pub fn gather(
         &mut self,
         (selection, store): (&Selection, &NamespaceStore),
@@ -291,7 +298,8 @@ impl Pieces {
         Ok((!self.all[begin..end].iter().any(has_conflict)).then_some(decoded))
     }
 
-    /// Computes and caches the summary of a piece; `None` if the read needs its samples.
+    /// Computes and caches the aggregates of a piece (one day of a series in one file); `None` if
+    /// the read needs the piece's individual samples.
     fn summarize(
         &mut self,
         selection: &Selection,
@@ -331,8 +339,8 @@ fn union(a: (i64, i64), b: (i64, i64)) -> (i64, i64) {
     (a.0.min(b.0), a.1.max(b.1))
 }
 
-/// Marks the pieces of one series for decoding if their time ranges overlap, since one piece may
-/// overwrite samples of another.
+/// Marks the pieces (days in one file) of one series to be decoded instead of summarized if their
+/// time ranges overlap, since one piece may overwrite samples of another.
 fn decode_overlapping(pieces: &mut [Piece]) {
     if pieces.is_sorted_by(|a, b| a.range_ns.1 < b.range_ns.0) {
         return;

@@ -102,7 +102,8 @@ impl Volumes {
     }
 
     /// The files of consecutive blocks that should be merged into one file, from the newest period
-    /// that has any. `is_busy` tells whether a time range must be skipped for now.
+    /// (time range of up to 14 days) that has any. `is_busy` tells whether a time range must be
+    /// skipped this time.
     ///
     /// A merge never spans an empty block. So a merged file has samples in each of its blocks, and
     /// file names still show which blocks are empty.
@@ -164,9 +165,10 @@ impl Volumes {
     }
 
     /// Whether merging `files` changes no winner among samples with equal timestamps. It would if
-    /// another file with overlapping times lies between them in write order. That can be a merged
-    /// period, a stub, a block of another size, or a file from a run with another number of cores.
-    /// Always true on a replica, where stamps decide.
+    /// another file with overlapping times lies between them in write order. That can be a file of
+    /// several merged blocks, the local index (stub) of an object in the bucket, a block of another
+    /// size, or a file from a run with another number of cores. Always true on a replica, where the
+    /// samples' write times decide.
     fn keeps_order(&self, files: &[Rc<VolumeFile>]) -> bool {
         let (first_ns, last_ns) = span_of(files);
         let oldest = files[0].name.volume;
@@ -202,9 +204,10 @@ fn consecutive<'a>(files: impl Iterator<Item = &'a Rc<VolumeFile>>) -> Vec<Files
     groups
 }
 
-/// Whether the `files` of a period should be merged. Separate blocks always should. If the oldest
-/// file is a merged period already, the later files must be large enough to justify its rewrite.
-/// Inputs that a crash has left beside their output are older than it, and so are merged at once.
+/// Whether the `files` of consecutive blocks should be merged into one. Separate blocks always
+/// should. If the oldest file spans several blocks already, the later files must be large enough to
+/// justify its rewrite. Inputs that a crash has left beside their output are older than it, and so
+/// are merged at once.
 fn is_worth_merging(files: &[Rc<VolumeFile>], grid: PeriodGrid) -> bool {
     let is_long = |(first_ns, last_ns): Period| last_ns.saturating_sub(first_ns) >= grid.block().0;
     let is_merged = |file: &Rc<VolumeFile>| is_long((file.name.start_ns, file.name.last_ns));

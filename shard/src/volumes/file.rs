@@ -143,9 +143,10 @@ impl VolumeFile {
         self.has_deltas.get()
     }
 
-    /// Whether the file has series that match `deltas`, the matcher for delta series. Of a closed
-    /// file only a few pages are read, and a closed stub counts as having some. An unreadable file
-    /// counts as having none: it may lie before the query's range, and must not fail the query.
+    /// Whether the file has series that match `deltas`, the matcher for series with delta
+    /// temporality. Of a closed file only a few pages are read, and a closed stub (the local index
+    /// of an object in the bucket) counts as having some. An unreadable file counts as having none:
+    /// it may lie before the query's range, and must not fail the query.
     pub async fn may_have_deltas(&self, deltas: &Matchers) -> bool {
         let has_deltas = match self.opened() {
             Some(file) => Some(!file.labels().search(deltas).is_empty()),
@@ -164,7 +165,7 @@ impl VolumeFile {
     }
 
     /// Reads from the header which kinds of data the file may contain. `None` after an error, and
-    /// for a stub.
+    /// for a stub (the local index of an object in the bucket).
     pub async fn read_content(&self) -> Option<Content> {
         BlockFile::read_content(&self.dir, self.namespace, &self.name).await
     }
@@ -178,15 +179,16 @@ impl VolumeFile {
         (!is_gone).then(|| last.extract.clone())
     }
 
-    /// How often series were extracted since the file was closed.
+    /// How often searches have copied their matching series out of the file ([`Self::extract`])
+    /// since it was closed.
     #[must_use]
     pub fn extract_count(&self) -> u32 {
         self.last_extract.borrow().as_ref().map_or(0, |last| last.count)
     }
 
     /// Whether this core or another one has quarantined the file. Several cores read the files of a
-    /// run with a different core count. The health is checked last: it is set before a repair
-    /// removes the renamed file.
+    /// run with a different core count. The corruption flag in memory is checked last: it is set
+    /// before a repair removes the renamed file.
     async fn is_quarantined(&self) -> bool {
         file::exists(self.dir.join(self.name.corrupt_name())).await.unwrap_or(false)
             || self.health.is_corrupt()
@@ -206,8 +208,9 @@ impl VolumeFile {
         &self.purged
     }
 
-    /// The number of the last tombstone whose freed shards have been removed from the file, or for
-    /// a stub, from the shards that it reads.
+    /// The number of the last tombstone that has been applied to the file, as far as tombstones
+    /// drop whole shards that the node no longer serves. For a stub (the local index of an object
+    /// in the bucket), that means that the stub no longer reads these shards.
     #[must_use]
     pub const fn freed(&self) -> &Cell<u64> {
         if self.name.is_stub() { &self.narrowed } else { &self.purged }
@@ -231,7 +234,8 @@ impl VolumeFile {
     }
 
     /// The samples of this file that reads must skip: those that `tombstones` cover, and for a stub
-    /// the series that it excludes. `file` must be the result of opening this file.
+    /// (the local index of an object in the bucket) the object's series that the stub excludes.
+    /// `file` must be the result of opening this file.
     pub(super) async fn deleted(
         &self,
         tombstones: &Rc<Tombstones>,

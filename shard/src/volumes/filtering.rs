@@ -27,8 +27,8 @@ pub struct Unfiltered {
 pub struct Filtered(BlockName);
 
 impl Unfiltered {
-    /// Adds all series of the file to the filter. `None` if the labels of a series cannot be
-    /// decoded.
+    /// Adds all series of the file to the core's Bloom filter. `None` if the labels of a series
+    /// cannot be decoded.
     pub async fn add_series(self) -> Option<Filtered> {
         // The labels do not say which metrics have histograms.
         if self.file.content() != Content::Floats {
@@ -48,8 +48,8 @@ impl Unfiltered {
 }
 
 impl Volumes {
-    /// The newest file whose series the filter lacks. `None` if that file is closed, or if the
-    /// filter has no room for its series.
+    /// The newest file whose series the core's Bloom filter lacks. `None` if that file is closed,
+    /// or if the filter has no room for its series.
     #[must_use]
     pub fn next_to_filter(&self) -> Option<Unfiltered> {
         let newest = self.unfiltered().max_by_key(|file| file.name.last_ns)?;
@@ -58,8 +58,8 @@ impl Volumes {
         has_room.then(|| Unfiltered { name: newest.name, file, filter: Arc::clone(&self.filter) })
     }
 
-    /// Records that the series of a file are in the filter. The filter is then complete for all
-    /// times after the newest file that it still lacks, or that is corrupt.
+    /// Records that the series of a file are in the core's Bloom filter. The filter is then
+    /// complete for all times after the newest file that it still lacks, or that is corrupt.
     pub fn note_filtered(&self, Filtered(name): &Filtered) {
         self.files().filter(|file| file.name == *name).for_each(|file| file.is_filtered.set(true));
 

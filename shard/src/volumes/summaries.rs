@@ -52,7 +52,8 @@ impl Summaries {
         self.days.borrow().get(&key).copied()
     }
 
-    /// Whether the namespace's summaries stay within `bytes_max` with one more in this file.
+    /// Whether the namespace's cached summaries (daily aggregates of series) stay within
+    /// `bytes_max` with one more for this file.
     pub(crate) fn has_room(&self, bytes_max: u64) -> bool {
         let days = self.days.borrow();
         let growth = if days.len() == days.capacity() { days.allocation_size() } else { 0 };

@@ -50,8 +50,9 @@ impl SteadyClock {
         Self { trusted_ns: times_ns[1], candidate_ns: wall_ns, period_ns: 0 }
     }
 
-    /// The trusted time, but never later than `wall_ns`. A later time could put the deletion cutoff
-    /// in the future, and writes before the cutoff are rejected.
+    /// The time by this clock, which ignores brief jumps of the wall clock, but never later than
+    /// `wall_ns`. A later time could put the deletion cutoff in the future, and writes before the
+    /// cutoff are rejected.
     #[must_use]
     pub fn now_ns(&self, wall_ns: i64) -> i64 {
         self.trusted_ns.min(wall_ns)

@@ -19,7 +19,8 @@ pub struct FileSystemSize {
 }
 
 impl FileSystemSize {
-    /// The size from which the limit is computed, if the file system reports `total_bytes`.
+    /// The size of which a `retentionSize` percentage is taken, if the file system reports
+    /// `total_bytes`.
     ///
     /// A shrinkage is ignored as far as the node's deletions explain it. For example, if the size
     /// was 100 GB and 10 GB were deleted, a report of 90 GB gives 100 GB, and 80 GB gives 90 GB.
@@ -28,7 +29,8 @@ impl FileSystemSize {
         total_bytes.saturating_add(self.deleted_bytes).min(self.bytes).max(total_bytes)
     }
 
-    /// By how much deletions have shrunk the file system instead of freeing space.
+    /// By how many bytes deletions have shrunk the file system's reported size instead of freeing
+    /// space, as happens on ZFS while snapshots keep the deleted files.
     #[must_use]
     pub fn unfreed_bytes(self, total_bytes: u64) -> u64 {
         self.bytes(total_bytes) - total_bytes

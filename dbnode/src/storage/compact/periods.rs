@@ -17,7 +17,8 @@ use std::rc::Rc;
 const SNAPSHOTS_FREE_PART: u64 = 4;
 
 impl Compactor {
-    /// Merges one period if that is due. Returns whether another one should be tried now.
+    /// Merges the files of one period (up to 14 days of consecutive old blocks) into one file, if
+    /// that is due. Returns whether another one should be tried now.
     #[boxed]
     pub(super) async fn merge_period(&self, namespace: NamespaceId) -> bool {
         if self.due_period(namespace).is_none() {
@@ -51,9 +52,9 @@ impl Compactor {
         goes_on
     }
 
-    /// Rewrites the file of a merged period without its deleted samples, once the period's first
-    /// block is past retention. Had the blocks not been merged, that block would now be removed
-    /// with its deleted samples.
+    /// Rewrites a file that several blocks were merged into without its deleted samples, once the
+    /// first of these blocks is past retention. Had the blocks not been merged, that block would
+    /// now be removed with its deleted samples.
     #[boxed]
     pub(super) async fn purge_expiring_period(&self, namespace: NamespaceId) {
         let due = || self.state.with(namespace, |store| self.expiring_period(store)).flatten();
@@ -100,8 +101,8 @@ impl Compactor {
             return None;
         }
 
-        // Wait one more block after the end of a period: late samples and downsampled values for
-        // the period still arrive during that time.
+        // Wait one more block after the end of a period (the blocks that are merged into one file):
+        // late samples and downsampled values for the period still arrive during that time.
         let now_ns = time::wall_ns();
         let ends_ns = (store.kept_from(now_ns), now_ns.saturating_sub(block.0));
         let excluded_ranges = self.excluded_ranges(namespace);

@@ -16,8 +16,9 @@ const PROBED_AT_ONCE: usize = 32;
 const FIRST_PROBE: Span = Span::from_s(3600);
 
 impl Scanner {
-    /// The rows of `found` that have samples in the blocks that the search covers. A block does not
-    /// count for a series if retention rules hide the series in that whole block.
+    /// Those of the series `found` in a file of several blocks that have samples in the blocks that
+    /// the search covers. A block does not count for a series if retention rules hide the series in
+    /// that whole block.
     pub(super) async fn in_blocks_of(
         &self,
         search: &FileSearch<'_>,

@@ -23,7 +23,8 @@ struct Delta {
 }
 
 impl SeriesReader<'_> {
-    /// The labels of the current series, if it is a delta series that an aggregated namespace has.
+    /// The labels of the current series, if it has delta temporality and an aggregated namespace
+    /// has it.
     pub(super) fn downsampled_deltas(&self) -> Option<Labels> {
         self.parts.iter().find(|part| part.is_present && part.resolution_ms > 0)?;
         let store = self.state.store.borrow();
@@ -31,7 +32,8 @@ impl SeriesReader<'_> {
         is_delta(&labels).then(|| Labels::from_canonical(&labels))
     }
 
-    /// Merges the floats of the current series.
+    /// Merges the raw and downsampled floats of the current series, which has delta temporality, so
+    /// that each window counts once.
     pub(super) fn merge_deltas(&mut self, labels: &Labels) {
         let mut chosen = Vec::new();
         // Once a finer namespace is complete from the start of the range, skip coarser windows that
@@ -83,8 +85,8 @@ impl SeriesReader<'_> {
         namespace.resolution.map(Span::to_ms).filter(|ms| *ms > 1)
     }
 
-    /// Whether the raw deltas of the current series add up to more than the stored sum of their
-    /// window, in any window. Such a window has yet to be recomputed.
+    /// Whether the current series has delta temporality and its raw samples add up to more than the
+    /// stored sum of their window, in any window. Such a window has yet to be recomputed.
     pub(super) fn has_unsummed_deltas(&self) -> bool {
         if self.downsampled_deltas().is_none() {
             return false;

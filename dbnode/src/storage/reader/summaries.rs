@@ -23,8 +23,8 @@ pub(super) struct SummarizedRead {
 }
 
 impl NamespaceReader<'_> {
-    /// Lets later reads return the summary of a day in place of its samples, unless an edge of a
-    /// query window falls into that day.
+    /// Lets later reads return a series' precomputed aggregates of a day in place of its samples,
+    /// unless the start or end of a range selector's window falls into that day.
     pub(in crate::storage) fn use_summaries(&mut self, edges: WindowEdges) {
         if self.selection.has_files() && self.theirs.is_empty() {
             let cutoffs = self.state.cutoffs(self.namespace, self.range_ns.0);
@@ -33,8 +33,9 @@ impl NamespaceReader<'_> {
         }
     }
 
-    /// Like [`Self::gather`], with summaries in place of whole days. Returns false if this series
-    /// cannot use summaries. The rest of the read then uses none either.
+    /// Like [`Self::gather`], with precomputed aggregates (summaries) in place of the samples of
+    /// whole days. Returns false if this series cannot use summaries. The rest of the read then
+    /// uses none either.
     pub(super) async fn gather_summarized(
         &mut self,
         at: usize,
@@ -75,7 +76,9 @@ impl NamespaceReader<'_> {
         Ok(true)
     }
 
-    /// Plans the batch that begins with series number `at`. It is empty if the namespace is gone.
+    /// Chooses the next batch of series to load, beginning with series number `at`, and for which
+    /// days their precomputed aggregates can replace the samples. The batch is empty if the
+    /// namespace is gone.
     async fn plan(
         &self,
         read: &mut SummarizedRead,
@@ -87,8 +90,8 @@ impl NamespaceReader<'_> {
             range_ns: self.range_ns,
             is_divided: &|first_ms, last_ms| edges.divide(first_ms, last_ms),
             wants_starts: self.buffer.runs.wants_details(),
-            // Twice the summaries' share until the periodic cleanup, so that new summaries can
-            // replace unused ones.
+            // The cached daily aggregates (summaries) may take twice their memory limit until the
+            // periodic cleanup, so that new summaries can replace unused ones.
             bytes_max: 2 * self.state.open_files_bytes_max() / SUMMARIES_PART,
         };
         let samples_max = self.state.batches.samples_max();
@@ -107,9 +110,9 @@ impl NamespaceReader<'_> {
         Ok(())
     }
 
-    /// The time from which a series may use summaries. Earlier samples must be read individually,
-    /// because deletions or retention rules hide some of them. A series with a temporality label
-    /// never uses summaries.
+    /// The time from which a series may be read as precomputed daily aggregates. Earlier samples
+    /// must be read individually, because deletions or retention rules hide some of them. A series
+    /// with a temporality label never uses such aggregates.
     fn summarized_from(&self, labels: &[u8], cutoffs: Option<&Cutoffs>) -> i64 {
         if temporality(labels).is_some() {
             return i64::MAX;

@@ -75,13 +75,13 @@ impl Schedule {
         }
     }
 
-    /// Whether an urgent attempt is due at `time` or earlier. `time` is a function so that the
-    /// clock is read only under pressure, which is rare.
+    /// Whether an urgent attempt to free memory by evicting series is due at `time` or earlier.
+    /// `time` is a function so that the clock is read only under pressure, which is rare.
     pub(super) fn is_urgent_by(&self, time: impl FnOnce() -> Monotonic) -> bool {
         self.is_urgent && self.urgent_at.is_none_or(|at| at <= time())
     }
 
-    /// The reason for an attempt that is due at `now`.
+    /// Why an attempt to free memory by evicting series is due at `now`; `None` if none is.
     pub(super) fn due(&self, now: Monotonic) -> Option<Pressure> {
         if self.is_urgent_by(|| now) {
             return Some(Pressure::Urgent);
@@ -95,8 +95,8 @@ impl Schedule {
         self.is_urgent = false;
     }
 
-    /// Schedules the next attempt after one that has ended at `now`. `has_helped` says whether that
-    /// attempt evicted series.
+    /// Schedules the next attempt to free memory, after one that has ended at `now`. `has_helped`
+    /// says whether that attempt evicted series.
     pub(super) fn note_attempt(&mut self, now: Monotonic, reason: Pressure, has_helped: bool) {
         if has_helped {
             self.urgent_pauses.reset();
@@ -116,7 +116,8 @@ mod tests {
 
     const STEP: Duration = Duration::from_millis(100);
 
-    /// The attempts in so many seconds of the same pressure.
+    /// Simulates `seconds` of constant memory `pressure`, and returns the number of attempts to
+    /// free memory.
     fn attempts(
         (schedule, now): &mut (Schedule, Monotonic),
         seconds: u32,

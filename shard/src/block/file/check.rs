@@ -26,8 +26,8 @@ impl BlockFile {
     }
 
     /// Verifies a batch of pages, starting at page `first`. Returns the next page, or `None` at the
-    /// end. A stub was fully verified when it was opened, so one random page of its object is
-    /// checked.
+    /// end. A stub (the local index of an object in the bucket) was fully verified when it was
+    /// opened, so one random page of its object is checked.
     #[boxed]
     pub async fn check_pages(&self, first: u64) -> Result<Option<u64>, BlockError> {
         if self.stub.is_some() {
@@ -41,7 +41,7 @@ impl BlockFile {
         Ok((next < self.page_count).then_some(next))
     }
 
-    /// Verifies a random page of the object.
+    /// Verifies a random page of this file's object in the bucket.
     async fn check_object(&self) -> Result<(), BlockError> {
         let random = m3_io::blocking::random()?;
         let random = u64::from_le_bytes(*random.first_chunk().expect("there are 32 bytes"));
@@ -49,7 +49,8 @@ impl BlockFile {
         pages::read(&*self.source, self.identity, begin..begin + 1).await.map(drop)
     }
 
-    /// Decodes all samples and compares them with the footer's summary.
+    /// Decodes all samples and compares them with the sample count and the digest in the file's
+    /// footer.
     #[boxed]
     pub async fn check_samples(&self) -> Result<(), BlockError> {
         let mut runs = Runs::default();

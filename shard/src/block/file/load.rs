@@ -61,7 +61,8 @@ impl BlockFile {
         self.load_rows(access, rows, range_ns).await.map_err(|error| self.failed(error))
     }
 
-    /// Brings what [`Self::load_for`] would read of an object into the cache.
+    /// Brings what [`Self::load_for`] would read of an object in the bucket into the local disk
+    /// cache.
     pub(crate) async fn prefetch(
         &self,
         usage: &BucketUsage,
@@ -146,8 +147,9 @@ impl BlockFile {
         Ok(loaded)
     }
 
-    /// For each column whose samples are mostly outside the time range, shortens the range to read
-    /// to the column's head. Returns the indexes of these columns in `wanted`.
+    /// A column holds the values of one series. For each column whose samples are mostly outside
+    /// the time range, shortens the byte range to read to the column's head, which locates its
+    /// pages. Returns the indexes of these columns in `wanted`.
     fn keep_heads(&self, wanted: &mut Wanted, (from_ns, to_ns): (i64, i64)) -> Vec<usize> {
         let mut heads = Vec::new();
         for (at, (_, place)) in wanted.places.iter().enumerate() {
@@ -165,8 +167,9 @@ impl BlockFile {
         heads
     }
 
-    /// For the columns with the indexes `heads`, of which only the head was read, reads the pages
-    /// with the wanted samples. Head and pages then replace the column in `loaded`.
+    /// Of the value columns with the indexes `heads`, only the head was read, which locates the
+    /// column's pages. This reads the pages with the wanted samples. Head and pages then replace
+    /// the column in `loaded`.
     async fn complete_heads(
         &self,
         access: Access<'_>,
@@ -295,7 +298,8 @@ impl LoadedTimeline {
         begin..begin + self.times[begin..].partition_point(|ts| *ts <= to_ns)
     }
 
-    /// The positions of a part of `times` in the whole timeline.
+    /// Converts indexes into the decoded `times` to indexes into the series' whole list of
+    /// timestamps.
     const fn positions(&self, within: &Range<usize>) -> Range<usize> {
         self.skipped + within.start..self.skipped + within.end
     }
@@ -320,8 +324,9 @@ impl LoadedRows {
     }
 
     /// Estimates how many of [`Self::bytes`] belong to the blocks, of length `block`, that the
-    /// read's range touches. So a read of a merged period counts against query limits about as it
-    /// did before the merge: one day of a 14-day file counts as a fourteenth.
+    /// read's range touches. So a read of a file that several blocks were merged into counts
+    /// against query limits about as it did before the merge: one day of a 14-day file counts as a
+    /// fourteenth.
     #[must_use]
     pub fn bytes_of_blocks(&self, block: Span) -> u64 {
         let blocks = |first_ns: i64, last_ns: i64| {
@@ -353,14 +358,15 @@ impl LoadedRows {
         Self { deleted: Arc::clone(deleted), ..self }
     }
 
-    /// On a replica: merges the samples of series `row` into `out`, with stamps deciding between
-    /// equal timestamps. `out` must be finalized. `scratch` is a buffer for decoding.
+    /// On a replica: merges the samples of series `row` into `out`, with the samples' write times
+    /// (stamps) deciding between equal timestamps. [`Runs::finalize`] must have been called on
+    /// `out`. `scratch` is a buffer for decoding.
     pub fn unite(&self, row: u32, scratch: &mut Runs, out: &mut Runs) -> Result<(), BlockError> {
         out.unite_read(scratch, |runs| self.read(row, runs))
     }
 
-    /// Adds the samples of the series `row` to `out` as one run. A series that was not loaded, or
-    /// has no samples in the range, adds none. On a replica, `out` must be empty.
+    /// Adds the samples of the series `row` to `out` as one sorted sequence. A series that was not
+    /// loaded, or has no samples in the range, adds none. On a replica, `out` must be empty.
     pub fn read(&self, row: u32, out: &mut Runs) -> Result<(), BlockError> {
         self.read_within(row, self.range_ns, out)
     }

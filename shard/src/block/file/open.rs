@@ -62,8 +62,9 @@ impl Tail {
         Ok((rows_end.get() - labels_at.get()).saturating_add(stamp_bytes))
     }
 
-    /// Reads the tail of a local file. For a stub, `at` gives the tail's offset, since the offsets
-    /// in a stub's footer refer to the object in the bucket.
+    /// Reads the metadata at the end of a local file: its labels, directories and footer. For a
+    /// stub (the local index of an object), `at` gives the offset of that metadata, since the
+    /// offsets in a stub's footer refer to the object in the bucket.
     pub(in crate::block) async fn read(
         file: &dyn PageSource,
         identity: u32,
@@ -81,7 +82,8 @@ impl Tail {
     }
 }
 
-/// Reads a header, and checks that it is that of a stub, or of a file with samples.
+/// Reads a file's header. Checks that it is that of a stub (the local index of an object in the
+/// bucket) if `is_stub`, and otherwise that of a file with samples.
 pub(in crate::block) async fn read_header(
     file: &dyn PageSource,
     identity: u32,
@@ -120,7 +122,8 @@ async fn footer_of(dir: &Path, namespace: NamespaceId, name: &BlockName) -> Opti
 }
 
 impl BlockFile {
-    /// Opens the file `name` of `namespace` in `dir`. The samples of a stub cannot be loaded.
+    /// Opens the file `name` of `namespace` in `dir`. If it is a stub (the local index of an object
+    /// in the bucket), its samples cannot be loaded from the result.
     ///
     /// # Errors
     /// If it cannot be read, or is not what was written under this name.
@@ -163,7 +166,7 @@ impl BlockFile {
     }
 
     /// Reads from a file's header which kinds of data it may contain. `None` if the file is gone,
-    /// corrupt or a stub.
+    /// corrupt or only the local index (stub) of an object in the bucket.
     #[boxed]
     pub(crate) async fn read_content(
         dir: &Path,
@@ -185,7 +188,8 @@ impl BlockFile {
         Self::open_with(path, (namespace, name), None, Rc::default()).await
     }
 
-    /// Like [`Self::open_at`]. A stub loads its samples from `objects`.
+    /// Like [`Self::open_at`]. A stub (the local index of an object in the bucket) loads its
+    /// samples from `objects`.
     pub(crate) async fn open_with(
         path: PathBuf,
         (namespace, name): (NamespaceId, &BlockName),
@@ -225,8 +229,9 @@ impl BlockFile {
         })
     }
 
-    /// Decodes the labels and directories of `Tail`. The caller must set the fields that differ
-    /// between local files and stubs: `identity`, `page_count`, `content`, `stub` and `health`.
+    /// Decodes the labels and directories at the end of a block file. The caller must set the
+    /// fields that differ between local files and objects in the bucket: `identity`, `page_count`,
+    /// `content`, `stub` and `health`.
     pub(super) fn parse(
         Tail { footer, bytes: mut labels }: Tail,
         header: &Header,

@@ -72,8 +72,9 @@ impl TablePages<'_> {
 
 impl BlockFile {
     /// Extracts the series that match `selectors`, reading only the needed pages of the label
-    /// table. The selectors must be cheap to evaluate, and the file must not be a stub. Also
-    /// returns how many bytes opening the whole file would read.
+    /// table. The selectors must be cheap to evaluate, and the file must not be a stub (the local
+    /// index of an object in the bucket). Also returns how many bytes opening the whole file would
+    /// read.
     #[boxed]
     pub(crate) async fn open_partially(
         path: PathBuf,

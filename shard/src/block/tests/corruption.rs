@@ -115,8 +115,8 @@ fn pages_in_the_wrong_place_are_found() {
     });
 }
 
-/// A renamed file is rejected. It must not be served as a later volume, which would bring old
-/// values back, or as a file of another block, core or namespace.
+/// A renamed file is rejected. It must not be served as a file that was written later, which would
+/// bring old values back, or as a file of another block, core or namespace.
 #[test]
 fn a_file_with_another_name_is_found() {
     on_each(|| async {

@@ -57,8 +57,9 @@ impl Widths {
         widths.map(|bits| (bits, usize::from(self.counts[bits])))
     }
 
-    /// Estimates the encoded size in bits, with the best choice of at most two layers. That is
-    /// accurate enough to compare encodings.
+    /// Estimates the encoded size in bits, if the numbers' bits are split into at most two layers:
+    /// the low bits of all numbers, and the high bits of those that have any. That is accurate
+    /// enough to compare encodings.
     pub(super) fn cost_bits(&self) -> usize {
         let widest = width(self.occurring);
         let mut above = 0;
@@ -71,9 +72,10 @@ impl Widths {
         LAYER_BITS + best
     }
 
-    /// Chooses the layers with the smallest encoded size, by dynamic programming from the highest
-    /// bits down. `best[i]` is the cost of all layers above bit `ends[i]`, and `next[i]` is the
-    /// index in `ends` at which the first of these layers ends.
+    /// Chooses at which bits the numbers are split into layers, each of which stores only the
+    /// numbers that reach it. Finds the smallest encoded size by dynamic programming from the
+    /// highest bits down. `best[i]` is the cost of all layers above bit `ends[i]`, and `next[i]` is
+    /// the index in `ends` at which the first of these layers ends.
     fn ends(&self) -> LayerEnds {
         // A layer need only end at a width that occurs. `above[i]` numbers are wider than
         // `ends[i]`.
@@ -174,14 +176,16 @@ fn write_gaps(numbers: &mut [u64], mask: u64, bits: usize, rice: usize, out: &mu
     gaps.finish();
 }
 
-/// The Rice parameter for the gaps between `exceptions` among `count` numbers: how many low bits of
-/// a gap are stored in binary. The higher part is stored in unary, as zeros followed by a one. The
-/// parameter is about the logarithm of the average gap.
+/// The Rice parameter for the gaps between the `exceptions` among `count` numbers, which are those
+/// too wide for a layer of bits. It says how many low bits of a gap are stored in binary. The
+/// higher part is stored in unary, as zeros followed by a one. The parameter is about the logarithm
+/// of the average gap.
 const fn rice_bits(count: usize, exceptions: usize) -> usize {
     width((count - exceptions) as u64).saturating_sub(width(exceptions as u64))
 }
 
-/// What the positions of `exceptions` among `count` numbers cost at most.
+/// An upper bound on the bits for storing which of `count` numbers are the `exceptions`: those too
+/// wide for a layer of bits.
 const fn gaps_bits(count: usize, exceptions: usize) -> usize {
     if exceptions == 0 {
         return 0;
@@ -206,9 +210,10 @@ pub(super) fn read(source: &mut Source, into: &mut [i64]) -> Result<(), CorruptC
     }
 }
 
-/// Reads the layers above the first, and adds their bits to the numbers in `into`. `bits` and
-/// `exceptions` are the [`head`] of the first layer. The buffer `higher` must have room for the
-/// first layer's exceptions. No later layer has more.
+/// Reads the higher bits of the numbers that were too wide for the first layer of bits (its
+/// exceptions), and adds their bits to the numbers in `into`. `bits` and `exceptions` are the
+/// [`head`] of the first layer. The buffer `higher` must have room for the first layer's
+/// exceptions. No later layer has more.
 fn read_higher(
     source: &mut Source,
     (mut bits, mut exceptions): (usize, Option<(usize, usize)>),
@@ -242,7 +247,8 @@ fn read_higher(
 }
 
 /// Reads the header of a layer of `count` numbers. Returns the layer's width in bits, and the
-/// number and Rice parameter of its exceptions, if it has any.
+/// number and Rice parameter of its exceptions (the numbers that have further bits in the next
+/// layer), if it has any.
 fn head(
     source: &mut Source,
     count: usize,
@@ -264,8 +270,8 @@ fn head(
     Ok((bits, Some((exceptions, rice))))
 }
 
-/// Reads the Rice-coded positions of `count` exceptions, and moves the entries of `places` at these
-/// positions to the front of `places`.
+/// Reads the Rice-coded positions of `count` exceptions (numbers that have further bits in the next
+/// layer), and moves the entries of `places` at these positions to the front of `places`.
 fn read_gaps(
     source: &mut Source,
     rice: usize,

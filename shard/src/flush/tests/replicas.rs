@@ -77,7 +77,7 @@ fn outcome(events: &[Event]) -> Values {
     all
 }
 
-/// The samples of some replicas, united.
+/// Merges the samples of some replicas, as a read of several replicas does.
 fn united(replicas: &[&PackedSeries]) -> Values {
     let mut by_series = BTreeMap::<_, Runs>::new();
     let mut read = Runs::default();
