@@ -181,8 +181,8 @@ pub static SETTINGS: &[Setting] = settings! {
     /// Samples younger than this are never deleted because of retentionSize.
     "retentionSizeKeep" => Duration(retention_size_keep, MINUTE, CENTURY);
     /// The data directory of a stopped Prometheus that this node replaces. At its start the node
-    /// imports the samples that it does not have yet, and leaves the directory unchanged. Each rule
-    /// waits until the time range that it reads is imported.
+    /// imports the samples that it does not have yet, and leaves the directory unchanged. A
+    /// recording or alerting rule is not evaluated until the time range that it reads is imported.
     "import.prometheus", flag "import.prometheus" => File(import_prometheus);
     /// What the node does about the remote_write of a prometheus.yml: report it as a problem,
     /// ignore it, or forward all stored samples to its URLs.
@@ -195,7 +195,8 @@ pub static SETTINGS: &[Setting] = settings! {
     /// Listen address of the node's own /metrics.
     "coordinator.metrics.prometheus.listenAddress"
         | "db.metrics.prometheus.listenAddress", flag "metrics.listen" => Address(metrics_listen);
-    /// Listen address of the aggregator's /health, /status and /resign. M3 uses port 6001.
+    /// Listen address of an aggregator's endpoints /health, /status (whether it is the leader) and
+    /// /resign (hands the leadership to another aggregator). M3 uses port 6001.
     "m3aggregator.http.listenAddress", flag "aggregator.listen" => Listener(aggregator_listen);
     /// File with users, permissions and TLS certificates, in the format of Prometheus' exporters.
     /// Without it, authentication and TLS are off.
@@ -225,10 +226,11 @@ pub static SETTINGS: &[Setting] = settings! {
     "commitlog.syncsPerSecond", flag "commitlog.syncsPerSecond"
         => Count(syncs_per_second, 0, 1_000_000);
     /// Size of a worker thread's commit log (WAL), not counting labels, at which its samples are
-    /// flushed to block files. With four or more threads, twice this size is divided among them,
-    /// but each gets at least 8MiB. A thread also gets at least this size per million of its active
-    /// series, as far as `memory.limit` allows. A start after a crash replays the logs at about ten
-    /// million samples per second.
+    /// flushed to block files. With four or more threads, each thread's threshold is twice this
+    /// size divided by the number of threads, but at least 8MiB. The threshold rises to this size
+    /// per million of the thread's active series, as far as `memory.limit` allows. A higher value
+    /// means fewer flushes, but a longer start after a crash, which replays about ten million
+    /// samples per second.
     "commitlog.flushBytes", flag "commitlog.flushBytes" => Size(flush_bytes, 1 << 16, 1 << 40);
     /// Period in which every block file is read once to detect corruption; 0s disables it.
     "blocks.scrubEvery", flag "blocks.scrubEvery" => Duration(scrub_every, Duration::ZERO, EVER);
@@ -269,9 +271,10 @@ pub static SETTINGS: &[Setting] = settings! {
     "backup.to" => Text(backup.to);
     /// Interval between scheduled backups.
     "backup.every" => Duration(backup.every, MINUTE, EVER);
-    /// Number of most recent backups that pruning keeps.
+    /// Number of most recent backups that are kept when old backups are removed (pruned).
     "backup.keep", flag "backup.keep" => Count(backup.keep, 1, 100_000);
-    /// Pruning keeps all backups younger than this, even beyond backup.keep.
+    /// Backups younger than this are not pruned (removed), even if there are more than
+    /// backup.keep.
     "backup.keepFor", flag "backup.keepFor" => Duration(backup.keep_for, Duration::ZERO, EVER);
     /// Read rate limit for backups of a running node, which protects write latency; 0 means no
     /// limit.
@@ -338,9 +341,11 @@ pub static SETTINGS: &[Setting] = settings! {
     "otlp.promoteScopeMetadata" | "otlp.promote_scope_metadata" => Flag(otlp.promotes_scopes);
     /// Whether OTLP histograms with explicit bounds become native histograms with custom buckets.
     "otlp.convert_histograms_to_nhcb" => Flag(otlp.converts_histograms);
-    /// Whether an escaped OTLP label name that begins with one underscore gets the prefix key.
+    /// Whether a label name that is translated from an OTLP attribute gets the prefix key if it
+    /// begins with one underscore: _a becomes key_a.
     "otlp.label_name_underscore_sanitization" => Flag(otlp.prefixes_underscore);
-    /// Whether an escaped OTLP label name may have several underscores in a row.
+    /// Whether a label name that is translated from an OTLP attribute may have several underscores
+    /// in a row. If false, a..b becomes a_b instead of a__b.
     "otlp.label_name_preserve_multiple_underscores" => Flag(otlp.keeps_underscores);
     /// The name of a label, as in db, that is set to the database or bucket of an InfluxDB write.
     /// If it is empty, series that differ only in their database are merged.
@@ -353,8 +358,8 @@ pub static SETTINGS: &[Setting] = settings! {
     /// Comma-separated labels that name a replica of an HA pair. The first of them that a series
     /// has gives the replica's name. All of them are removed before the series is stored.
     "ha.replicaLabels", flag "ha.replicaLabels" => Text(ha.replica_labels);
-    /// The longest silence of an HA pair's elected replica before another one may take over. It
-    /// should be at least twice the scrape interval.
+    /// How long the Prometheus of an HA pair whose samples are stored may send nothing before the
+    /// other one takes over. It should be at least twice the scrape interval.
     "ha.failoverTimeout", flag "ha.failoverTimeout" =>
         Duration(ha.failover_timeout, Duration::from_secs(1), DAY);
     /// Maximum number of HA pairs per tenant. Users without a tenant share one such limit. The
@@ -451,29 +456,31 @@ pub static SETTINGS: &[Setting] = settings! {
     /// The step of Graphite queries over unaggregated data. Set it to the interval at which samples
     /// are sent. An aggregated namespace has the step of its resolution.
     "coordinator.carbon.step" => Duration(graphite.step, SECOND, DAY);
-    /// Whether every aggregated namespace has all Graphite series, so that a query reads only the
-    /// finest one that covers its range.
+    /// Whether Graphite queries assume that an aggregated namespace that receives all metrics has
+    /// every path, and skip the coarser namespaces. If false, they also look for each path in
+    /// those.
     "coordinator.carbon.aggregateNamespacesAllData" => Flag(graphite.has_all_data);
     /// Whether a backslash in a string of a Graphite target escapes any character, not only quotes.
     "coordinator.carbon.compileEscapeAllNotOnlyQuotes" => Flag(graphite.engine.escape_all);
-    /// Whether Graphite's find lists a path twice if the path is both a leaf and a branch. If
-    /// false, the path is listed only as a branch.
+    /// Whether Graphite's find lists a path twice if it is both a series (a leaf) and the prefix
+    /// of longer paths (a branch). If false, the path is listed only as a branch.
     "coordinator.carbon.findResultsIncludeBothExpandableAndLeaf" => Flag(graphite.finds_both);
     /// Whether a Graphite series begins with the step that contains the query's from time, instead
     /// of the next step.
     "coordinator.carbon.renderPartialStart" => Flag(graphite.engine.render_partial_start);
-    /// Whether the number of steps of a Graphite series is rounded up instead of down.
+    /// Whether a Graphite series gets a point for the last, incomplete step if the time range is
+    /// not a whole number of steps.
     "coordinator.carbon.renderPartialEnd" => Flag(graphite.engine.render_partial_end);
     /// Whether a Graphite series that has only nulls is rendered in JSON with its null points,
     /// instead of with an empty list.
     "coordinator.carbon.renderSeriesAllNaNs" => Flag(graphite.renders_all_nulls);
-    /// Time that is added to the start of every Graphite fetch.
+    /// Moves the start of every Graphite fetch later by this time, or earlier if negative.
     "coordinator.carbon.shiftTimeStart" => Shift(graphite.engine.shift_time_start_ms);
-    /// Time that is added to the end of every Graphite fetch.
+    /// Moves the end of every Graphite fetch later by this time, or earlier if negative.
     "coordinator.carbon.shiftTimeEnd" => Shift(graphite.engine.shift_time_end_ms);
-    /// Steps that are added to the start of every Graphite fetch.
+    /// Moves the start of every Graphite fetch later by this many steps, or earlier if negative.
     "coordinator.carbon.shiftStepsStart" => Steps(graphite.engine.shift_steps_start);
-    /// Steps that are added to the end of every Graphite fetch.
+    /// Moves the end of every Graphite fetch later by this many steps, or earlier if negative.
     "coordinator.carbon.shiftStepsEnd" => Steps(graphite.engine.shift_steps_end);
     /// Replaces shiftStepsStart if a Graphite fetch starts at a multiple of its step.
     "coordinator.carbon.shiftStepsStartWhenAtResolutionBoundary" =>
@@ -500,13 +507,14 @@ pub static SETTINGS: &[Setting] = settings! {
     /// Storage policy of the aggregated namespace for StatsD metrics. With none they go to the
     /// unaggregated namespace, where downsampling rules apply.
     "coordinator.statsd.policy" => Policy(statsd.policy);
-    /// TCP listen address for m3msg, in which M3's aggregators send their output. The usual port is
-    /// 7507.
+    /// TCP listen address for m3msg, the protocol by which M3's aggregators send their downsampled
+    /// values. The usual port is 7507.
     "coordinator.ingest.m3msg.server.listenAddress" => Listener(m3msg.listen);
     /// M3's TLS mode for the m3msg listener. The listener does not support TLS, so with enforced it
     /// is not opened.
     "coordinator.ingest.m3msg.server.tls.mode" => OneOf(m3msg.tls_mode, super::m3msg::TLS_MODES);
-    /// Whether the listener and the remotes of coordinator.rpc are used.
+    /// Whether queries between sites are enabled. If false, the node ignores
+    /// coordinator.rpc.listenAddress and coordinator.rpc.remotes.
     "coordinator.rpc.enabled" => Flag(sites.is_enabled);
     /// Listen address for queries from other sites (data centers). It has the TLS settings and
     /// users of the HTTP API, and serves only this site's data. M3 uses port 7202.
@@ -546,9 +554,10 @@ pub static SETTINGS: &[Setting] = settings! {
         => Duration(sites.forwarding.backoff_max, Duration::ZERO, DAY);
     /// Timeout of a query that does not set its own.
     "coordinator.query.timeout" => Duration(query.timeout, MILLISECOND, DAY);
-    /// Number of queries that run at a time for the connections of one worker thread. It is divided
-    /// evenly among the clients or tenants that have queries running. Further queries wait in a
-    /// queue. 0 chooses 4 to 16, depending on the number of worker threads.
+    /// Number of queries that each worker thread runs at a time for the HTTP connections that it
+    /// serves. It is divided evenly among the clients or tenants that have queries running.
+    /// Further queries wait in a queue. 0 chooses 4 to 16, depending on the number of worker
+    /// threads.
     "coordinator.query.concurrency" => Count(query.concurrency, 0, 100_000);
     /// How long queries wait under overload. Once a client's queue has not been empty for this
     /// long, its new queries get 429 if they would have to wait longer than this.
@@ -577,21 +586,22 @@ pub static SETTINGS: &[Setting] = settings! {
     /// limit is 100,000, except that queries with an aggregation have no limit in the prometheus
     /// dialect.
     "coordinator.limits.perQuery.maxFetchedSeries" => OptionalNumber(query.series_max);
-    /// Maximum number of index documents (series times blocks) that a query matches; 0 means no
-    /// limit.
+    /// Maximum number of index entries that a query matches, where each series counts once for
+    /// each block that is read; 0 means no limit.
     "coordinator.limits.perQuery.maxFetchedDocs" => Number(query.docs_max, 0, u64::MAX);
     /// Maximum time range that a query fetches; 0s means no limit.
     "coordinator.limits.perQuery.maxFetchedRange" =>
         Duration(query.range_max, Duration::ZERO, EVER);
-    /// Whether a query over a limit is rejected. If false, it returns a partial result with a
-    /// warning.
+    /// Whether a query that would fetch more than a limit allows is rejected. If false, it returns
+    /// a partial result with a warning.
     "coordinator.limits.perQuery.requireExhaustive" => Flag(query.require_exhaustive);
     /// Limit on the estimated memory of one query's results; 0 means no limit.
     "coordinator.limits.perQuery.maxMemoryBytes" => Bytes(query.memory_max);
     /// Maximum number of requests to the bucket that one query makes on a node; 0 means no limit.
     "coordinator.limits.perQuery.maxBucketRequests" =>
         Count(bucket.requests_per_query_max, 0, 100_000_000);
-    /// Maximum number of entries in the response header M3-Metric-Stats.
+    /// Maximum number of metric names in the response header M3-Metric-Stats, which counts the
+    /// series that a query has read for each name.
     "coordinator.limits.perQuery.maxMetricMetadataStats" =>
         Number(query.metric_stats_max, 0, 10_000);
     /// Whether /api/v1/labels requires the parameters start and end.
@@ -608,11 +618,11 @@ pub static SETTINGS: &[Setting] = settings! {
     "coordinator.tagOptions.allowTagNameDuplicates" => Only("false");
     /// Whether a series may have a label with an empty value. Accepted for compatibility with M3.
     "coordinator.tagOptions.allowTagValueEmpty" => Only("false");
-    /// Maximum number of series blocks that all queries together match per lookback period; 0 means
-    /// no limit.
+    /// Maximum number of series that all queries together match per lookback period, where a
+    /// series counts once for each block; 0 means no limit.
     "db.limits.maxRecentlyQueriedSeriesBlocks.value" =>
         Number(query.recent.blocks.value, 0, u64::MAX);
-    /// Period after which the count of series blocks that queries matched is reset.
+    /// Period after which the count for db.limits.maxRecentlyQueriedSeriesBlocks.value is reset.
     "db.limits.maxRecentlyQueriedSeriesBlocks.lookback" =>
         Duration(query.recent.blocks.lookback, MILLISECOND, EVER);
     /// Maximum number of bytes that all queries together read from disk per lookback period; 0
@@ -636,13 +646,14 @@ pub static SETTINGS: &[Setting] = settings! {
     "db.limits.maxRecentlyQueriedMetadata.lookback" =>
         Duration(query.recent.metadata.lookback, MILLISECOND, EVER);
     /// The node's role in a cluster: storage holds shards, coordinator serves writes and queries,
-    /// all does both, and aggregator downsamples for the other nodes. With auto, the role follows
-    /// from whether the configuration has the sections db and coordinator, or is M3's aggregator
-    /// file.
+    /// all does both, and aggregator downsamples for the other nodes. With auto, the sections of
+    /// the configuration decide: db and coordinator mean all, only db means storage,
+    /// coordinator.clusters without db means coordinator, and a file of M3's aggregator means
+    /// aggregator.
     "role", flag "role" => OneOf(role.word, role::WORDS);
-    /// How long an aggregator keeps the raw samples that it downsamples; it always keeps at least
-    /// three downsampling windows. Writing or deleting samples older than this no longer changes
-    /// the downsampled values.
+    /// How long an aggregator (a node that downsamples for the others) keeps its copy of the raw
+    /// samples; it always keeps at least three downsampling windows. Writing or deleting samples
+    /// older than this no longer changes the downsampled values.
     "aggregator.inputRetention" | "m3aggregator.aggregator.inputRetention" =>
         Duration(input_retention, MINUTE, EVER);
     /// Listen address for the other nodes of a cluster. Without tls_cluster_config, anyone who
@@ -650,13 +661,15 @@ pub static SETTINGS: &[Setting] = settings! {
     /// port in its placement.
     "db.listenAddress" => Address(node_listen);
     /// Whether the node is standalone (m3db_single_node) or part of a cluster with its placement
-    /// and namespaces in etcd (m3db_cluster). config selects M3's long form, db.discovery.config.
+    /// and namespaces in etcd (m3db_cluster). With config, the keys under db.discovery.config
+    /// decide, as in M3.
     "db.discovery.type" =>
         OneOf(discovery.kind, &[discovery::STANDALONE, discovery::CLUSTER, discovery::LONG]);
     /// The cluster's environment. Clusters with different environments can share an etcd.
     "db.discovery.m3dbCluster.env" | "db.discovery.config.service.env" =>
         Text(discovery.environment);
-    /// The cluster's zone, which is the default for admin requests.
+    /// A name under which, together with env, the cluster is stored in etcd. Admin requests use it
+    /// unless they have the header Cluster-Zone-Name.
     "db.discovery.m3dbCluster.zone" | "db.discovery.config.service.zone" => Text(discovery.zone);
     /// The addresses of the etcd members.
     "db.discovery.m3dbCluster.endpoints" => Hosts(discovery.endpoints);

@@ -53,8 +53,9 @@ pub static STRUCTURED: &[Structured] = &[
     },
     Structured {
         key: "coordinator.query.restrictTags",
-        about: "Label matchers that restrict every query without the header \
-                M3-Restrict-By-Tags-JSON, and the labels to remove from its results.",
+        about: "Label matchers (match) that are added to every query, and labels (strip) that are \
+                removed from its results. A request with the header M3-Restrict-By-Tags-JSON uses \
+                that header instead.",
         expected: "a map with match, a list of {name, type, value}, and strip, a list of label \
                    names",
         read: |config, key, tree| read_restriction(&mut config.query.restrict, key, tree),
@@ -112,7 +113,8 @@ pub static STRUCTURED: &[Structured] = &[
     },
     Structured {
         key: "coordinator.ingest.m3msg.handler.blackholePolicies",
-        about: "Storage policies whose m3msg messages are acknowledged without being stored.",
+        about: "Values that M3's aggregators send by m3msg are acknowledged and discarded if \
+                their storage policy is in this list.",
         expected: m3msg::POLICIES,
         read: |config, key, tree| {
             m3msg::read_policies(key, tree).map(|all| config.m3msg.blackhole_policies = all)
@@ -133,7 +135,8 @@ pub static STRUCTURED: &[Structured] = &[
     },
     Structured {
         key: "coordinator.rpc.remoteListenAddresses",
-        about: "M3's older form of one remote, which gets the name default.",
+        about: "The addresses of one remote site, in M3's older syntax. It is equivalent to an \
+                entry of coordinator.rpc.remotes with the name default.",
         expected: "a list of hosts and ports, as in [eu:7202]",
         read: sites::read_unnamed,
         print: |_| None,
@@ -218,9 +221,9 @@ pub static STRUCTURED: &[Structured] = &[
     },
     Structured {
         key: EXTERNAL_LABELS,
-        about: "Labels that are added to alerts and to federated series, and that identify this \
-                node to Thanos' sidecar. If there are none, the sidecar gets the label m3ring_node \
-                with the host name.",
+        about: "Labels that are added to alerts and to federated series, and that a Thanos \
+                sidecar in front of this node reads as its external labels. If there are none, \
+                the sidecar sees the label m3ring_node with the host name.",
         expected: "a map of label names to values, as in {cluster: a}",
         read: |config, key, tree| {
             read_labels(key, tree).map(|labels| config.external_labels = labels)
@@ -243,8 +246,9 @@ pub static STRUCTURED: &[Structured] = &[
     },
     Structured {
         key: "db.discovery.config.service.etcdClusters",
-        about: "M3's long form of db.discovery.m3dbCluster. The node uses the etcd cluster of its \
-                own zone.",
+        about: "The addresses of etcd in M3's longer syntax, an alternative to \
+                db.discovery.m3dbCluster. The node uses the entry whose zone equals \
+                db.discovery.config.service.zone.",
         expected: "a list of {zone, endpoints, tls, auth}",
         read: |config, key, tree| {
             config.discovery.clusters = document::read_items(key, rules::items(key, tree)?)?;
@@ -254,8 +258,9 @@ pub static STRUCTURED: &[Structured] = &[
     },
     Structured {
         key: "db.discovery.config.seedNodes.initialCluster",
-        about: "The nodes in which M3 embeds etcd. One entry means a standalone node; with more, \
-                etcd must be run separately.",
+        about: "In M3's files, the nodes that run an embedded etcd. With one entry, the node is \
+                standalone and needs no etcd. With more, it logs a warning: m3ring embeds no \
+                etcd, so run etcd separately.",
         expected: "a list of {hostID, endpoint}",
         read: |config, key, tree| {
             rules::items(key, tree).map(|seeds| config.discovery.seeds = seeds.len())

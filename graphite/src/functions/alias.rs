@@ -60,9 +60,9 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "aliasQuery",
         Group::Alias,
-        "Names each series after the last value of another. Replacing the regular expression \
-         `search` in the name gives the other's target. `newName` formats the value with `%d`, \
-         `%f`, `%.2f`, `%g` or `%s`.",
+        "Builds a target from each series' name, by replacing the regular expression `search` \
+         with `replace`. The last value of that target becomes the series' new name, formatted by \
+         `newName` with `%d`, `%f`, `%.2f`, `%g` or `%s`.",
         &[SERIES_LIST, SEARCH, REPLACE, NEW_NAME],
         |call| Box::pin(alias_query(call)),
     )
@@ -86,15 +86,16 @@ pub(super) static FUNCTIONS: &[Function] = &[
         "cactiStyle",
         Group::Special,
         "Appends the last value, the maximum and the minimum to each name, in aligned columns. \
-         `system` scales them to a prefix such as k or Ki, and `units` follows it.",
+         With `system`, the numbers get a unit prefix such as k or Ki. The text `units` follows \
+         each number.",
         &[SERIES_LIST, SYSTEM, Param::optional("units", Kind::String)],
         |call| Box::pin(cacti_style(call)),
     ),
     Function::new(
         "legendValue",
         Group::Alias,
-        "Appends an aggregation of its values to the name of each series. `system` scales it to a \
-         prefix such as k or Ki.",
+        "Appends to the name of each series the aggregation `valueType` of its values, such as \
+         their maximum. With `system`, the number gets a unit prefix such as k or Ki.",
         &[SERIES_LIST, Param::required("valueType", Kind::AggFunc), SYSTEM],
         |call| Box::pin(legend_value(call)),
     )

@@ -52,7 +52,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "aggregateWithWildcards",
         Group::Combine,
-        "Aggregates the series whose names are equal without the given nodes.",
+        "Removes the nodes at the given positions from each name, and aggregates the series whose \
+         names are then equal. With position 1, `a.web1.load` and `a.web2.load` become `a.load`.",
         &[SERIES_LIST, FUNC, POSITIONS],
         |call| Box::pin(with_wildcards(call, None)),
     )
@@ -60,8 +61,9 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "applyByNode",
         Group::Combine,
-        "Evaluates a template once for each distinct prefix of the names up to a node. A % in \
-         the template and in the new name stands for the prefix.",
+        "Cuts each name after node `nodeNum`, and evaluates the target `templateFunction` once \
+         for each distinct prefix. A % in that target and in `newName` stands for the prefix. \
+         `applyByNode(servers.*.disk.*, 1, 'sumSeries(%.disk.*)')` gives one sum for each server.",
         &[
             SERIES_LIST,
             Param::required("nodeNum", Kind::Node),
@@ -74,8 +76,10 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "asPercent",
         Group::Combine,
-        "Each series as a percentage of a total: a number, one series, as many series, or by \
-         default the sum of all. With nodes, of the total that has the same nodes.",
+        "Each series as a percentage of `total`, by default the sum of all series. `total` may be \
+         a number, one series, or a list with one total for each series, paired in the order of \
+         their names. With `nodes`, each series is divided by the sum of the totals that match it \
+         in those nodes.",
         &[SERIES_LIST, Param::optional("total", Kind::Any), NODES],
         |call| Box::pin(as_percent(call)),
     )
@@ -92,7 +96,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "averageSeriesWithWildcards",
         Group::Combine,
-        "Averages the series whose names are equal without the given nodes.",
+        "Removes the nodes at the given positions from each name, and averages the series whose \
+         names are then equal.",
         &[SERIES_LIST, POSITIONS],
         |call| Box::pin(with_wildcards(call, Some("average"))),
     ),
@@ -157,7 +162,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "groupByNode",
         Group::Combine,
-        "Aggregates the series that agree in a node or tag, and names each result after it.",
+        "Groups the series by their value of one node or tag, and aggregates each group, like \
+         PromQL's `by`. Each result is named after that value.",
         &[
             SERIES_LIST,
             Param::required("nodeNum", Kind::NodeOrTag),
@@ -169,8 +175,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "groupByNodes",
         Group::Combine,
-        "Aggregates the series that agree in several nodes or tags, and names each result \
-         after them.",
+        "Groups the series by their values of several nodes or tags, and aggregates each group. \
+         Each result is named after those values.",
         &[SERIES_LIST, CALLBACK, NODES],
         |call| Box::pin(group_by_nodes(call, "nodes")),
     )
@@ -181,14 +187,16 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "groupByTags",
         Group::Combine,
-        "Aggregates the series that agree in the given tags. The results have only these tags.",
+        "Groups the series by their values of the given tags, and aggregates each group. The \
+         results have only these tags.",
         &[SERIES_LIST, CALLBACK, Param::required("tags", Kind::Tag).multiple()],
         |call| Box::pin(group_by_tags(call)),
     ),
     Function::new(
         "mapSeries",
         Group::Combine,
-        "Groups series by nodes or tags, for reduceSeries.",
+        "Returns the series unchanged, ordered into groups by the given nodes or tags, as the \
+         input of reduceSeries.",
         &[SERIES_LIST, Param::required("mapNodes", Kind::NodeOrTag).multiple()],
         |call| Box::pin(map_series(call)),
     )
@@ -234,7 +242,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "multiplySeriesWithWildcards",
         Group::Combine,
-        "Multiplies the series whose names are equal without the given nodes.",
+        "Removes the nodes at the given positions from each name, and multiplies the series whose \
+         names are then equal.",
         &[SERIES_LIST, POSITIONS],
         |call| Box::pin(with_wildcards(call, Some("multiply"))),
     )
@@ -242,8 +251,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "percentileOfSeries",
         Group::Combine,
-        "The n-th percentile of all series at each step: one of their values, unless it is \
-         interpolated.",
+        "The n-th percentile of all series at each step. It is one of their values, or with \
+         `interpolate` may lie between two of them.",
         &[
             SERIES_LIST,
             Param::required("n", Kind::Float),
@@ -274,8 +283,10 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "reduceSeries",
         Group::Combine,
-        "Calls a function once for each distinct prefix before a node. Its arguments are the \
-         series that have the given values in that node.",
+        "Groups the series by the part of their names before node `reduceNode`, and calls \
+         `reduceFunction` for each group. Its arguments are the series that have the values \
+         `reduceMatchers` in that node. `reduceSeries(disk.*.*, 'asPercent', 2, 'used', 'total')` \
+         computes `asPercent(disk.a.used, disk.a.total)` for each disk.",
         &[
             Param::required("seriesLists", Kind::SeriesLists),
             Param::required("reduceFunction", Kind::String),
@@ -313,14 +324,16 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "sumSeriesWithWildcards",
         Group::Combine,
-        "Adds the series whose names are equal without the given nodes.",
+        "Removes the nodes at the given positions from each name, and sums the series whose names \
+         are then equal.",
         &[SERIES_LIST, POSITIONS],
         |call| Box::pin(with_wildcards(call, Some("sum"))),
     ),
     Function::new(
         "weightedAverage",
         Group::Combine,
-        "The average of series, each weighted by the series that has the same nodes or tags.",
+        "The weighted average of the series in `seriesListAvg` at each step. The weight of a \
+         series is the series in `seriesListWeight` that matches it in the given nodes or tags.",
         &[
             Param::required("seriesListAvg", Kind::SeriesList),
             Param::required("seriesListWeight", Kind::SeriesList),

@@ -8,12 +8,24 @@ use serde_json::{Map, Value, json};
 const INTRODUCTION: &str = "\
 # Graphite functions
 
-A target of a [Graphite query](graphite.md) can call these functions. `/functions` serves this list
-to Grafana's query editor. A function that M3 has behaves as in M3, and any other as in
-graphite-web 1.1. See the [differences from graphite-web](graphite-differences.md).
+A [Graphite query](graphite.md), called a *target*, can call these functions. The endpoint
+`/functions` serves this list to Grafana's query editor. A function that the database M3 also has
+behaves as in M3, and any other as in graphite-web 1.1. See the
+[differences from graphite-web](graphite-differences.md).
 
 A parameter with `=` is optional, and one with `*` takes any number of arguments. Arguments can also
-be given by name, as in `highest(servers.*.load, n=3)`. A null is a step without a value.
+be given by name, as in `highest(servers.*.load, n=3)`. The tables use Graphite's terms:
+
+- A *path* such as `servers.web1.load` identifies a series. Its dot-separated components are
+  *nodes*, and an argument names a node by its position from 0: node 1 is `web1`. *Tags* are labels.
+- The *name* of a series is its text in the legend. It begins as the path, and most functions put
+  their call around it.
+- A series has one point for each *step*, a fixed interval. A *null* is a point without a value. The
+  *range* is the time range of the query.
+- `seriesList` is a path pattern such as `servers.*.load`, or the result of another function.
+- `func` names an aggregation, and `callback` an aggregation or a function such as `sumSeries`.
+- `xFilesFactor` is the share of an aggregation's input values, from 0 to 1, that must not be null.
+  With fewer values, the result is null.
 ";
 
 /// Every function under its name and under each alias, or only those of `group`. If `is_grouped`,
@@ -83,7 +95,11 @@ pub fn reference() -> String {
     let code = |names: &[&str]| format!("`{}`", names.join("`, `"));
     let mut page = format!(
         "{INTRODUCTION}\nUnless a function lists its own, an aggregation is a percentile such as \
-         `p95`, or one of:\n{}.\n",
+         `p95`, or one of:\n{}.\n\n\
+         `avg` is another name for `average`, `total` for `sum`, `current` for `last`, and \
+         `rangeOf` for `range`, which is the maximum minus the minimum. `avg_zero` is the average \
+         with each null counted as 0. `diff` is the first value minus all others, and `multiply` \
+         is the product of the values.\n",
         code(reduce::NAMES)
     );
     let mut functions: Vec<&Function> = all().collect();

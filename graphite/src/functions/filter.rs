@@ -148,8 +148,9 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "useSeriesAbove",
         Group::FilterSeries,
-        "Returns other series for each one whose maximum is above `value`: its name, with `search` \
-         replaced by `replace`, is evaluated as a target.",
+        "For each series whose maximum is above `value`, replaces `search` by `replace` in its \
+         name, and returns the result of that target instead. With 'reqs' and 'time', a busy \
+         `web1.reqs` gives `web1.time`.",
         &[
             SERIES_LIST,
             Param::required("value", Kind::Float),

@@ -27,7 +27,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "holtWintersAberration",
         Group::Calculate,
-        "How far each value is above or below the bands of holtWintersConfidenceBands, or 0.",
+        "How far each value is above the upper or below the lower band of \
+         holtWintersConfidenceBands; 0 between the bands.",
         &[SERIES_LIST, DELTA, BOOTSTRAP, SEASONALITY],
         |call| Box::pin(aberration(call)),
     )
@@ -49,8 +50,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "holtWintersConfidenceBands",
         Group::Calculate,
-        "A lower and an upper band for each series, delta expected deviations away from its \
-         Holt-Winters forecast.",
+        "Two series for each input: its holtWintersForecast minus and plus `delta` times the \
+         expected deviation from that forecast.",
         &[SERIES_LIST, DELTA, BOOTSTRAP, SEASONALITY],
         |call| Box::pin(confidence_bands(call)),
     )
@@ -58,8 +59,9 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "holtWintersForecast",
         Group::Calculate,
-        "Predicts each value from the level, trend and season of the earlier ones. The model \
-         learns from bootstrapInterval before the range, if that is given.",
+        "Predicts each value from the level, trend and season of the earlier ones. `seasonality` \
+         is the length of a season. With a `bootstrapInterval` such as '7d', the model also \
+         learns from that much time before the range.",
         &[SERIES_LIST, BOOTSTRAP, SEASONALITY],
         |call| Box::pin(forecast(call)),
     )

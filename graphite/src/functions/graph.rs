@@ -65,8 +65,9 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "stacked",
         Group::Graph,
-        "Adds to each series all earlier ones of its `stack`, also from earlier targets of the \
-         request. Series of a named stack keep their names.",
+        "Adds to each series the values of all series before it, for a stacked graph. Calls with \
+         the same `stack` name continue one stack, even in different targets of a request. \
+         Without `stack`, the names become `stacked(NAME)`.",
         &[SERIES_LIST, Param::optional("stack", Kind::String)],
         |call| Box::pin(stacked(call)),
     ),

@@ -111,8 +111,9 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "stdev",
         Group::Calculate,
-        "The standard deviation of the last points values, including the current one. It is \
-         null where less than the share windowTolerance of them are present.",
+        "The standard deviation over a moving window of `points` points that ends with the \
+         current one. It is null where the share of non-null points in the window is below \
+         `windowTolerance`.",
         &[
             SERIES_LIST,
             Param::required("points", Kind::Integer),

@@ -14,9 +14,9 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "timeShift",
         Group::Transform,
-        "The values of an earlier time, or of a later one if the interval starts with +. With \
-         alignDST, the shift keeps the time of day in the request's time zone. resetEnd has no \
-         effect.",
+        "Shows at each time the value from `timeShift` earlier, such as '1d', or later if it \
+         starts with +. With `alignDST`, the shift is corrected for daylight saving time in the \
+         request's time zone. resetEnd has no effect.",
         &[
             SERIES_LIST,
             Param::required("timeShift", Kind::Interval),
@@ -50,8 +50,9 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "timeStack",
         Group::Transform,
-        "Copies of each series, shifted by every multiple of the unit from timeShiftStart up \
-         to, but without, timeShiftEnd.",
+        "Copies of each series, shifted as by timeShift by each multiple of `timeShiftUnit` from \
+         `timeShiftStart` up to, but without, `timeShiftEnd`. The defaults give seven copies, \
+         from 0 to 6 days ago.",
         &[
             SERIES_LIST,
             Param::optional("timeShiftUnit", Kind::Interval).default(Literal::Text("1d")),

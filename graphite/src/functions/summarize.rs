@@ -22,8 +22,9 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "compressPeriodicGaps",
         Group::Transform,
-        "Lengthens the step of a series that has a value only every few steps. The distance \
-         between its first three values gives the new step.",
+        "Removes the nulls from a series that has a value only every few steps, by lengthening \
+         its step. The new step is the distance between the first three values, if they are \
+         evenly spaced.",
         &[SERIES_LIST],
         |call| Box::pin(compress_periodic_gaps(call)),
     )
@@ -34,8 +35,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "consolidateBy",
         Group::Special,
-        "Chooses how neighboring values are merged when a series has more than maxDataPoints, \
-         and merges them.",
+        "If a series has more points than the request's parameter maxDataPoints, merges \
+         neighboring points by `consolidationFunc`.",
         &[SERIES_LIST, Param::required("consolidationFunc", Kind::String).options(CONSOLIDATIONS)],
         |call| Box::pin(consolidate_by(call, call.text("consolidationFunc"))),
     )
@@ -51,8 +52,9 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "hitcount",
         Group::Transform,
-        "Converts rates per second to totals per interval. The last interval ends with the \
-         series. alignToInterval extends the range back to a whole minute, hour or day.",
+        "Converts rates per second to totals per interval. The intervals are counted back from \
+         the end of the series. `alignToInterval` moves the start of the range back to a whole \
+         day, hour or minute: the largest of them that fits into the interval.",
         &[
             SERIES_LIST,
             INTERVAL,
@@ -67,8 +69,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "setXFilesFactor",
         Group::Special,
-        "Sets the share of values that must be present for an aggregate not to be null, for \
-         these series and for those that the request evaluates later.",
+        "Sets the default `xFilesFactor` for aggregations of these series, and of all series that \
+         the request evaluates later, such as those of its later targets.",
         &[SERIES_LIST, Param::required("xFilesFactor", Kind::Float)],
         |call| Box::pin(set_x_files_factor(call)),
     )
@@ -89,8 +91,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "summarize",
         Group::Transform,
-        "Aggregates the values of each interval. Intervals are counted from 1970, or with \
-         alignToFrom from the start of the series.",
+        "Aggregates the values of each interval. Intervals begin at multiples of their length in \
+         Unix time, such as full hours, or with `alignToFrom` at the start of the series.",
         &[
             SERIES_LIST,
             INTERVAL,

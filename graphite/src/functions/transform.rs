@@ -38,8 +38,9 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "aggregateLine",
         Group::Calculate,
-        "A horizontal line at the aggregate of the first series. If keepStep is given, every \
-         series gets a line; if it is true, the line has the step of its series.",
+        "A horizontal line at the aggregation `func` of the first series' values. If `keepStep` \
+         is given, even as false, every series gets a line. If it is true, the line has a point \
+         at every step of its series.",
         &[
             SERIES_LIST,
             Param::optional("func", Kind::AggFunc).default(Literal::Text("average")),
@@ -107,7 +108,7 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "interpolate",
         Group::Transform,
-        "Fills each gap of at most limit nulls with a straight line between the values around \
+        "Fills each gap of at most `limit` nulls with a straight line between the values around \
          it.",
         &[SERIES_LIST, LIMIT],
         |call| Box::pin(sequence::interpolate(call)),
@@ -127,7 +128,7 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "keepLastValue",
         Group::Transform,
-        "Fills each gap of at most limit nulls with the value before it.",
+        "Fills each gap of at most `limit` nulls with the value before it.",
         &[SERIES_LIST, LIMIT],
         |call| Box::pin(sequence::keep_last_value(call)),
     )
@@ -168,8 +169,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "nonNegativeDerivative",
         Group::Transform,
-        "The increase of a counter in each step. A decrease gives null, unless the counter \
-         wraps after maxValue or restarts at minValue.",
+        "The increase of a counter in each step. A decrease gives null. With `maxValue` it counts \
+         as a wrap after that value instead, and with `minValue` as a restart from that value.",
         &[SERIES_LIST, MAX_VALUE, MIN_VALUE],
         |call| Box::pin(sequence::non_negative_derivative(call)),
     )
@@ -192,8 +193,9 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "perSecond",
         Group::Transform,
-        "The increase of a counter per second. A decrease gives null, unless minValue is given: \
-         then the counter restarts there, after it has reached maxValue if that is given too.",
+        "The increase of a counter per second. A decrease gives null. With `minValue`, a decrease \
+         counts as a restart from `minValue` instead, and with `maxValue` too, as a wrap from \
+         `maxValue` to `minValue`.",
         &[SERIES_LIST, MAX_VALUE, MIN_VALUE],
         |call| Box::pin(sequence::per_second(call)),
     )
@@ -294,8 +296,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "sustainedAbove",
         Group::Transform,
-        "Keeps a value if the series has been at or above the threshold for the interval. Other \
-         values become 0, or twice the threshold if that is negative.",
+        "Keeps a value if the series has been at or above the threshold for the whole interval up \
+         to it. Other values become 0, or twice the threshold if the threshold is negative.",
         &[SERIES_LIST, THRESHOLD, INTERVAL],
         |call| Box::pin(sequence::sustained(call, 1.0)),
     )
@@ -303,8 +305,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
         "sustainedBelow",
         Group::Transform,
-        "Keeps a value if the series has been at or below the threshold for the interval. Other \
-         values become twice the threshold, or 0 if that is negative.",
+        "Keeps a value if the series has been at or below the threshold for the whole interval up \
+         to it. Other values become twice the threshold, or 0 if the threshold is negative.",
         &[SERIES_LIST, THRESHOLD, INTERVAL],
         |call| Box::pin(sequence::sustained(call, -1.0)),
     )

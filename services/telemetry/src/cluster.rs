@@ -33,7 +33,8 @@ pub(super) fn membership(text: &mut Exposition, s: &Scrape<'_>) {
     let help = "The newest etcd revision that the node has applied.";
     text.gauge("m3ring_etcd_revision", help, state.revision as f64);
 
-    let help = "Shards that have moved to other nodes and stay on this one for blocks.freeAfter.";
+    let help = "Shards that have moved to other nodes, and whose data stays on this node's disk \
+                until blocks.freeAfter has passed.";
     text.gauge("m3ring_shards_to_free", help, s.sum(|c| c.to_free.0) as f64);
     let help = "Size of the block files that must still be rewritten to remove shards that have \
                 moved away.";
@@ -44,9 +45,10 @@ pub(super) fn election(text: &mut Exposition, s: &Scrape<'_>) {
     let Some(core) = s.cores.iter().find(|core| core.cluster.is_some()) else { return };
     let ElectionStats { shard_set, is_leader, terms, .. } = core.election;
     let name = shard_set.map(|id| id.map_or("storage".to_owned(), |id| id.to_string()));
-    let help = "Whether the node is the elected leader of downsampling: among the storage nodes, \
-                or on an aggregator among the aggregators with equal shards (its shard set). Only \
-                nodes that take part in an election have this metric.";
+    let help = "Whether the node is the elected leader that coordinates downsampling. The storage \
+                nodes elect one leader. If the cluster has aggregators, each group of them with \
+                equal shards (a shard set) elects its own. Only nodes that take part in an \
+                election have this metric.";
     let own = name.map(|name| ([name], f64::from(is_leader)));
     text.family(GAUGE, "m3ring_election_is_leader", ["shard_set"], help, own);
     text.counter(
@@ -189,7 +191,8 @@ pub(super) fn repair(text: &mut Exposition, s: &Scrape<'_>) {
         *most = most.max(span.as_secs_f64());
     }
 
-    let help = "Replication lag: for how long the node may have lacked samples that a peer has.";
+    let help = "Replication lag: for how many seconds the node may have been missing samples that \
+                a peer has. It returns to 0 when the node has caught up.";
     text.family(GAUGE, "m3ring_replica_behind_seconds", ["peer"], help, behind);
     let help = "Completed repair passes, each of which compares all blocks with all other \
                 replicas.";

@@ -176,7 +176,8 @@ fn queries(text: &mut Exposition, s: &Scrape<'_>) {
     let help = "How much queries have read, for each limit in db.limits, in that limit's unit.";
     text.family(COUNTER, "m3ring_query_limit_read_total", ["limit"], help, per_limit(|t| t.read));
 
-    let help = "Queries that a limit in db.limits rejected, counted once per worker thread.";
+    let help = "Queries that a limit in db.limits rejected. One query counts once for each worker \
+                thread that rejected it.";
     let rejected = per_limit(|t| t.rejected);
     text.family(COUNTER, "m3ring_query_limit_refused_total", ["limit"], help, rejected);
     let help = "Estimated memory of the results of running queries.";
@@ -396,7 +397,7 @@ fn retention_rules(text: &mut Exposition, s: &Scrape<'_>) {
         ),
         (
             "m3ring_retention_effective_seconds",
-            "About how much history fits into retentionSize, up to the retention.",
+            "Estimated seconds of history that fit into retentionSize; at most the retention.",
             size.and_then(|of| of.effective_seconds),
         ),
     ] {
@@ -479,8 +480,8 @@ fn resources(text: &mut Exposition, s: &Scrape<'_>) {
         text.gauge("m3ring_disk_total_bytes", help, total as f64);
     }
 
-    let help = "Writes that were rejected because the disk is full, counted once per worker \
-                thread.";
+    let help = "Writes that were rejected because the disk is full. One write counts once for \
+                each worker thread that rejected it.";
     text.counter("m3ring_disk_full_refused_total", help, s.sum(|c| c.log.rejected));
 
     let help = "Snapshots in the data directory.";
@@ -504,9 +505,10 @@ fn resources(text: &mut Exposition, s: &Scrape<'_>) {
 
 fn downsampling(text: &mut Exposition, s: &Scrape<'_>) {
     let sum = |of: fn(&DownsampleStats) -> u64| s.sum(|core| of(&core.downsampled));
-    let help = "Series that match a mapping or rollup rule.";
+    let help = "Series that match a downsampling rule (a mapping rule or a rollup rule).";
     text.gauge("m3ring_downsample_series", help, sum(|d| d.series) as f64);
-    let help = "Samples aggregated into downsampling windows, once per resolution.";
+    let help = "Samples aggregated into downsampling windows. A sample counts once for each \
+                resolution.";
     text.counter("m3ring_downsample_samples_total", help, sum(|d| d.samples));
 
     let help = "Samples that arrived after their downsampling window closed. The window is \
@@ -540,7 +542,8 @@ fn downsampling(text: &mut Exposition, s: &Scrape<'_>) {
     );
 
     let is_leader = s.cores.iter().any(|core| core.windows.is_leader);
-    let help = "Whether the node was the downsampling leader when windows were last due.";
+    let help = "Whether the node was the downsampling leader, the node that coordinates \
+                downsampling, the last time that windows had to be computed.";
     text.gauge("m3ring_downsample_is_leader", help, f64::from(is_leader));
     let help = "Samples that were not stored as raw samples, because a downsampling rule drops \
                 their series.";

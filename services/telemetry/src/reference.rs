@@ -16,6 +16,20 @@ A node serves these metrics at `/metrics` on port 7203. Metrics that M3's coordi
 M3's names. Counters start at 0 when the node starts. Histograms also have the label `le`.
 Only the nodes of a cluster have the metrics of the Cluster sections.
 See [monitoring](monitoring.md) for alerts and dashboards.
+
+A gauge whose description begins with \"Whether\" is 1 for yes and 0 for no. Names such as
+blocks.freeAfter are [settings](configuration.md). The descriptions use these [terms](concepts.md):
+
+- A *namespace* is a set of series with its own retention. An *aggregated* namespace has downsampled
+  values, one for each time *window*.
+- The *commit log* is the write-ahead log. A *flush* writes the samples in memory to *block files*.
+- The *bucket* is the object storage for old blocks, and an *object* is a file in it.
+- In a cluster, a *shard* is a subset of the series, a *replica* is one node's copy of a shard, the
+  *placement* assigns the shards to nodes, and a *peer* is another node.
+- An *HA pair* is two Prometheus servers with the same targets. The node *elects* one of them and
+  stores only its samples.
+- A *site* is the node or cluster in one data center. A *forwarding target* is a server to which the
+  node sends its samples by remote write.
 ";
 
 #[test]

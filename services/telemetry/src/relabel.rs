@@ -11,13 +11,13 @@ pub(super) fn relabeling(text: &mut Exposition, s: &Scrape<'_>) {
     let is_good = first.is_none_or(|of| !of.is_file_bad);
     text.gauge("m3ring_relabel_config_is_good", help, f64::from(is_good));
 
-    let help = "Samples of series that relabeling rules drop. Senders are told that they were \
-                written.";
+    let help = "Samples of series that relabeling rules drop. The sender still gets a success \
+                response.";
     let dropped = s.sum(|core| core.relabeling.rewrites.dropped);
     text.counter("m3ring_relabel_dropped_samples_total", help, dropped);
 
     let help = "Series that relabeling has given the labels of another series, so that their \
-                samples mix. Each worker thread counts separately.";
+                samples mix. A series can count once for each worker thread.";
     let merged = s.sum(|core| core.relabeling.rewrites.merged);
     text.counter("m3ring_relabel_merged_series_total", help, merged);
 

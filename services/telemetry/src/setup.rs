@@ -19,6 +19,7 @@ pub(super) fn setup(text: &mut Exposition, s: &Scrape<'_>) {
     let digests = shared.into_iter().flat_map(|(cluster, digests)| {
         digests.iter().map(move |(name, digest)| ([cluster, name], f64::from(*digest)))
     });
-    let help = "A hash of each setting that must be equal on all nodes of a cluster.";
+    let help = "A hash of the value of each setting that all nodes of a cluster must share. If \
+                two nodes report different hashes, their configurations disagree.";
     text.family(GAUGE, "m3ring_setting_digest", ["cluster_id", "setting"], help, digests);
 }

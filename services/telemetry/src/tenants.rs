@@ -176,8 +176,9 @@ fn limits(text: &mut Exposition, s: &Scrape<'_>, all: &Labeled<'_>) {
     let help =
         "The limits that a tenant has, by their keys in tenants.file. Durations are seconds.";
     text.family(GAUGE, "m3ring_tenant_limit", ["tenant", "name"], help, values);
-    let help = "A tenant's current usage of each limit that has a usage. For query limits it \
-                covers this node, and for other limits the whole cluster.";
+    let help = "A tenant's current usage, for example its number of series, to compare with \
+                m3ring_tenant_limit. For query limits it covers this node, and for other limits \
+                the whole cluster.";
     text.family(GAUGE, "m3ring_tenant_usage", ["tenant", "name"], help, figures);
 
     let help = "Tenants whose series limits are not enforced, because the node has not finished \
