@@ -11,7 +11,9 @@ fn numbers_and_booleans_have_their_canonical_forms() {
                  !!str 010,!!int \"0x10\",!!bool 'true',!!binary aGk=,é1";
 
     for word in words.split(',') {
-        let expected = match serde_saphyr::from_str(word).unwrap() {
+        // JSON has no integers above 64 bits.
+        let as_float = |_| serde_saphyr::from_str::<f64>(word).map(Value::from);
+        let expected = match serde_saphyr::from_str(word).or_else(as_float).unwrap() {
             Value::String(text) => text,
             Value::Number(number) if number.is_f64() => number.as_f64().unwrap().to_string(),
             other => other.to_string(),
