@@ -105,7 +105,12 @@ impl Twins {
             let headers =
                 [("M3-Limit-Max-Series", &*limit), ("M3-Limit-Require-Exhaustive", "true")];
             let status = |node: &Node| node.client().send("GET", &path, &headers, b"").status;
-            assert!(status(&self.merging) <= status(&self.reference), "{path} with {limit} series");
+            let of_merging = status(&self.merging);
+
+            // The reference counts all series of those blocks only when each block is one file.
+            // Until its compaction, it skips a new file whose samples lie outside the range.
+            let what = format!("the reference responds {of_merging} to {path} with {limit} series");
+            wait_until(&what, || of_merging <= status(&self.reference));
         }
     }
 }
