@@ -78,7 +78,8 @@ fn first_few(names: &[String]) -> String {
     }
 }
 
-/// Checks the directory. If it cannot be listed, the code that uses it reports the error.
+/// Rejects a data directory with an unfinished restore, or with other files than a node's. If it
+/// cannot be listed, the code that uses it reports the error.
 pub fn check(dir: &Path) -> Result<(), DataDirError> {
     let Ok(entries) = blocking::list_dir(dir) else { return Ok(()) };
     if entries.iter().any(|entry| entry.name == RESTORING) {

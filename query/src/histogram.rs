@@ -49,7 +49,7 @@ pub fn sum_of_deltas<'a>(all: impl Iterator<Item = &'a Histogram>) -> Option<His
     Some(sum.finish())
 }
 
-/// Multiplies everything by `factor`.
+/// Multiplies all counts and the sum by `factor`.
 pub(crate) fn scaled(histogram: &Histogram, factor: f64) -> Histogram {
     let mut scaled = changed(histogram, |count| count * factor);
     if factor < 0.0 {

@@ -320,7 +320,7 @@ impl Volumes {
         self.unaware.clone()
     }
 
-    /// Bytes of all files.
+    /// The size of all block files, including those whose samples are also still in memory.
     #[must_use]
     pub fn disk_bytes(&self) -> u64 {
         self.visible.iter().chain(&self.recent).map(|file| file.bytes).sum()

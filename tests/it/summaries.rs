@@ -162,7 +162,7 @@ fn results_are_those_of_all_samples_on_replicas_that_differ() {
         three.kill(behind);
         (0..4).for_each(|_| change(three.node(other), &mut random, today_ms));
 
-        // The restarted node fetches the changes that it missed while the first queries run.
+        // The first queries run while the restarted node fetches the changes that it has missed.
         three.revive(behind);
         (0..8).for_each(|_| compare(&mut three.client(other), &mut random, today_ms));
         three.wait_until_ready(behind);

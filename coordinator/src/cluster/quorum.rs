@@ -323,8 +323,9 @@ impl Cluster {
         Some(self.node.catalog().settings_digest)
     }
 
-    /// Rejects a request whose sender has other namespaces or rules, as the digest `theirs` shows.
-    /// This replica might drop or hide samples that the sender believes to be stored.
+    /// Rejects a request whose sender has other namespaces, downsampling rules or retention rules,
+    /// as the digest `theirs` shows. By its own settings, this replica might drop samples that the
+    /// sender believes to be stored, or leave them out of query results.
     pub(crate) fn check_settings(&self, theirs: Option<u32>) -> Result<(), OtherSettings> {
         let is_same = theirs == self.settings();
         is_same.then_some(()).ok_or_else(|| OtherSettings { node: Arc::clone(&self.me.id) })

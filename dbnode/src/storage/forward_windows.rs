@@ -120,8 +120,9 @@ impl WindowManager {
             .then(|| (self.late_samples.borrow_mut(), closed_ns))
     }
 
-    /// Records the times of samples that are about to be stored and are late for forwarding: their
-    /// time range may have been sent already. Returns whether there are any.
+    /// Records the times of samples that are about to be stored, if write forwarding may already
+    /// have sent the samples of those times to another site. It then sends the late ones too.
+    /// Returns whether there are any.
     pub(super) fn expect_for_targets(&self, to: Destination, samples: &[Sample]) -> bool {
         let Some((mut late, closed_ns)) = self.late_for_targets(to, samples) else { return false };
         let now_ns = self.state.now_ns();

@@ -117,7 +117,7 @@ impl Api {
                 )
             }
             _ => {
-                // As in Prometheus, any other state lists no target.
+                // As in Prometheus, an unknown `state` lists no target.
                 let state =
                     text("state").map(|state| state.to_lowercase()).filter(|state| state != "any");
                 let [lists_active, lists_dropped] = ["active", "dropped"]

@@ -38,7 +38,7 @@ const FAR_SERIES_AT_ONCE: usize = 64;
 const NEAR_INTERVALS: i64 = 3;
 const SERIES_PER_WRITE: usize = 10_000;
 
-/// The samples of each partition that is not settled yet.
+/// The samples of each partition that is not stored yet.
 type Pending = BTreeMap<usize, Vec<MetricSamples>>;
 /// The labels as they were sent, a time and a value.
 type Point<'a> = (&'a Labels, i64, f64);
