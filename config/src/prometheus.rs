@@ -188,7 +188,8 @@ pub(super) fn read_retention_size(text: &str) -> Option<u64> {
     read_size(text).map(|bytes| if bytes == 0 { 0 } else { bytes.max(RETENTION_BYTES_MIN) })
 }
 
-/// Parses a size as Prometheus does: it needs a unit, and `KB` is the same as `KiB`.
+/// Parses a size as Prometheus does: every number needs a unit, and `KB` is the same as `KiB`. A
+/// bare `0` and an empty text are accepted too, as zero.
 pub(super) fn read_size(text: &str) -> Option<u64> {
     let mut rest = if text == "0" { "" } else { text };
     let mut bytes = 0.0;

@@ -324,8 +324,9 @@ pub static SETTINGS: &[Setting] = settings! {
     /// requests over gRPC or to /v1/metrics.
     "otlp.instanceAttributes" => Names(otlp.instance_attributes);
     /// Whether OTLP names get underscores in place of dots, and suffixes for their unit and type.
-    /// The values are those of Prometheus. auto is like UnderscoreEscapingWithSuffixes, but does
-    /// not reject attributes whose names are invalid.
+    /// The values are those of Prometheus. auto is like UnderscoreEscapingWithSuffixes, but
+    /// accepts an attribute whose name has no ASCII letter or digit, as a label whose name consists
+    /// of underscores, instead of rejecting the data point.
     "otlp.translation_strategy" => OneOf(otlp.strategy, otlp::STRATEGIES);
     /// OTLP resource attributes that become labels of all the resource's series.
     "otlp.promoteResourceAttributes" | "otlp.promote_resource_attributes" => Names(otlp.promoted);

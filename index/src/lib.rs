@@ -101,7 +101,9 @@ impl Index {
         self.dictionary.table_size(self.series_count()).building_bytes()
     }
 
-    /// Bytes of memory of the index: exact for texts and tables, estimated for bitmaps.
+    /// Bytes of memory of the index: its dictionary of label names and values, its posting lists
+    /// (`tails`), and its cache of the label values that matchers have matched (`scans`). The size
+    /// of the posting lists that are stored as bitmaps is an estimate.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         (self.dictionary.memory_bytes()

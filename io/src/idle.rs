@@ -116,7 +116,8 @@ impl Helper {
                 crate::yield_now().await;
                 queue.try_iter().for_each(|job| job());
             }
-            // Otherwise this handle would keep the helper alive while it waits for the result.
+            // The helper thread exits once all senders of jobs are dropped. Drop this one, so that
+            // this future does not keep the thread alive while it awaits the result.
             drop(jobs);
             reply.await
         }

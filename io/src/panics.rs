@@ -146,7 +146,8 @@ pub(crate) fn note(info: &PanicHookInfo<'_>) -> Scope {
     }
     if scope == Scope::Caught {
         let backtrace = Backtrace::force_capture();
-        // Logging must not panic here; the code it calls is not part of the work that panicked.
+        // This runs inside the panic hook, where a second panic cannot be caught and aborts the
+        // process. So the logger is required never to panic.
         tracing::error!(panic = message, place, %backtrace, "a request's work panicked; the request fails");
     }
     scope

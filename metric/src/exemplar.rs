@@ -90,7 +90,8 @@ pub struct ExemplarBatch {
 }
 
 impl ExemplarBatch {
-    /// Adds an exemplar of `series`, unless the request has too many.
+    /// Adds an exemplar of `series`, unless the request's exemplars, with this one, exceed
+    /// [`REQUEST_BYTES_MAX`] bytes of memory.
     pub fn push(&mut self, series: Labels, exemplar: Exemplar) {
         let bytes = size_of::<Labels>() + series.as_bytes().len() + exemplar.memory_bytes();
         self.bytes = self.bytes.saturating_add(bytes);

@@ -467,8 +467,10 @@ impl Selection {
 pub struct LoadedSamples(Vec<(u32, LoadedRows)>);
 
 impl LoadedSamples {
-    /// Estimates how many of the loaded bytes belong to the blocks, of length `block`, that the
-    /// read's range touches. See [`LoadedRows::bytes_of_blocks`].
+    /// Estimates how many of the bytes that were read from block files count against a query's
+    /// limits. A compacted file covers several of the namespace's time blocks, each `block` long,
+    /// and only the share of the blocks that overlap the read's time range counts. See
+    /// [`LoadedRows::bytes_of_blocks`].
     #[must_use]
     pub fn bytes_of_blocks(&self, block: m3_metric::Span) -> u64 {
         self.0.iter().map(|(_, rows)| rows.bytes_of_blocks(block)).sum()

@@ -357,7 +357,7 @@ impl Scanner {
 
     /// The tombstones that apply when the core's samples are merged with those of other replicas,
     /// since any replica may have missed a deletion. They are this node's tombstones plus those of
-    /// the other replicas. `None` if nothing is merged.
+    /// the other replicas. `None` if nothing is merged, or if there are no tombstones.
     fn tombstones_of_both(
         &self,
         namespace: NamespaceId,

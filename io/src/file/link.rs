@@ -35,7 +35,9 @@ pub async fn link_or_copy(from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::R
     }
 }
 
-/// Whether the file system has no hard links, or no more for this file.
+/// Whether `error` says that a hard link is impossible, so that a copy may work instead: the paths
+/// are on different file systems, links are unsupported or not permitted, or the file already has
+/// the maximum number of links.
 fn is_unsupported(error: &io::Error) -> bool {
     use io::ErrorKind::{CrossesDevices, PermissionDenied, TooManyLinks, Unsupported};
     matches!(error.kind(), CrossesDevices | PermissionDenied | TooManyLinks | Unsupported)

@@ -348,7 +348,7 @@ impl Compiled {
     }
 }
 
-/// Whether two histograms have the same layout and counts that are equal up to `epsilon`.
+/// Whether two histograms have the same layout, and counts and sums equal up to `epsilon`.
 pub(crate) fn close_histograms(a: &Histogram, b: &Histogram, epsilon: f64) -> bool {
     let side = |a: &[(i32, f64)], b: &[(i32, f64)]| {
         a.len() == b.len() && a.iter().zip(b).all(|(a, b)| a.0 == b.0 && close(a.1, b.1, epsilon))
