@@ -264,8 +264,10 @@ fn a_missing_object_is_named() {
     let key = site.first_object();
     let bytes = site.storage.get(&key);
 
-    site.storage.put(&key, &bytes[..4096]);
-    assert_contains(&site.manage("verify", &[]).bad(), &[&key, "4096 bytes instead of"]);
+    let half = bytes.len() / 2;
+    site.storage.put(&key, &bytes[..half]);
+    let lengths = format!("{half} bytes instead of {}", bytes.len());
+    assert_contains(&site.manage("verify", &[]).bad(), &[&key, &lengths]);
     site.storage.remove(&key);
     assert_contains(&site.backup(&[]).bad(), &[&key, "it is missing", "the backup lacks it"]);
 
