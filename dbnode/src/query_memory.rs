@@ -109,12 +109,6 @@ impl QueryMemory {
         self.bucket_requests.fetch_add(more, Relaxed) + more
     }
 
-    /// Whether no other query holds any memory.
-    #[must_use]
-    pub fn holds_all_memory(&self) -> bool {
-        self.bytes.load(Relaxed) >= self.all.bytes()
-    }
-
     /// An empty reservation for one part of the results.
     #[must_use]
     pub fn hold(self: &Arc<Self>) -> Reservation {

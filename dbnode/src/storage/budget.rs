@@ -279,11 +279,9 @@ impl<'a> ReadBudget<'a> {
         }
 
         let memory = &scanner.state.shared.memory;
-        // A read that already holds much memory fails at once, which frees that memory for other
-        // queries. Without any, it waits like a small read for the eviction that it has started.
+        // A read that already holds much memory fails at once, which frees that memory for others.
         let is_large = self.files.0 > memory.share(Share::QueryResults);
-        let is_alone = self.query.as_ref().is_some_and(|query| query.holds_all_memory());
-        let wait = if is_large && !is_alone { Duration::ZERO } else { MEMORY_WAIT_MAX };
+        let wait = if is_large { Duration::ZERO } else { MEMORY_WAIT_MAX };
         let until = time::now().plus(wait);
 
         loop {
