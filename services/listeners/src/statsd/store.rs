@@ -7,14 +7,21 @@
 //! Two owners that store a contested interval may have different totals, and storage keeps the last
 //! write of each sample. So each reads the totals back after its write, and lowers those that
 //! exceed a later one. The owner that writes last sees the samples of both.
+//!
+//! An owner can die when only a minority of the replicas has its write. Its successor does not see
+//! that sample, but a repair spreads it later. Two rules keep it from exceeding later totals. A
+//! total is written only after a quorum has the sample of one interval earlier, so an unseen sample
+//! directly follows the last one that can be read. And a successor overwrites that time with the
+//! total from which it continues.
 
 use super::choice::{Ballot, Step};
-use super::intervals::{AGE_MAX, GRACE, Intervals};
+use super::intervals::{AGE_MAX, GRACE, Intervals, end_of};
 use super::owners::{Owners, PARTITIONS, partition_of};
 use super::poll::{HANDOVER, Poller, Reports};
 use super::sinks::{METRICS_PER_BATCH, Settings, add};
 use crate::LineStore;
 use m3_aggregator::untimed::{MetricSamples, Untimed, ValueError};
+use m3_coordinator::CoordinatorError;
 use m3_coordinator::message::windows::WindowsError;
 use m3_io::time::{self, Monotonic};
 use m3_io::{Pass, yield_now};
@@ -235,7 +242,7 @@ impl StreamWriter {
             let all = pending.remove(partition).into_iter().flatten();
             rows.extend(all.map(|samples| {
                 let is_unknown = *takes_over || samples.lacks_base();
-                Row { partition: *partition, samples, is_unknown, is_stored: false }
+                Row { partition: *partition, samples, is_unknown, is_stored: false, base: None }
             }));
         }
         if let Err(why) = self.read_totals(&mut rows, interval.end).await {
@@ -254,12 +261,7 @@ impl StreamWriter {
         }
 
         for some in rows.chunks(SERIES_PER_WRITE) {
-            let mut points = Vec::new();
-            for Row { samples: of, .. } in some.iter().filter(|row| !row.is_stored) {
-                let all = of.samples(interval.start);
-                points.extend(all.map(|(time_ns, value)| (&of.labels, time_ns, value)));
-            }
-            self.write(&points, interval.end).await;
+            self.write_rows(some, &interval).await;
         }
 
         let stored_ns = self.intervals.borrow().closed_ns;
@@ -283,6 +285,29 @@ impl StreamWriter {
         for row in rows.iter().filter(|row| row.is_stored) {
             intervals.partitions[row.partition].is_writer = false;
         }
+    }
+
+    /// Writes the samples of the rows that storage lacks. The samples from which totals continue
+    /// get a write of their own, so that a quorum has them before any replica has a higher total.
+    async fn write_rows(&self, rows: &[Row], interval: &Range<i64>) {
+        let length = self.intervals.borrow().settings.interval;
+        let mut bases = Vec::new();
+        let mut points = Vec::new();
+        for row in rows.iter().filter(|row| !row.is_stored) {
+            let of = &row.samples;
+            for (time_ns, value) in
+                row.gap(interval.start, length).chain(of.samples(interval.start))
+            {
+                let is_base = of.is_total() && time_ns <= interval.start;
+                let write = if is_base { &mut bases } else { &mut points };
+                write.push((&of.labels, time_ns, value));
+            }
+        }
+
+        // These samples contain no increments, so nothing is lost if a namespace rejects them as
+        // too old. If storage is down, the next write fails too, and is counted.
+        let _ = self.try_write(&bases, interval.end).await;
+        self.write(&points, interval.end).await;
     }
 
     /// Polls again after a write, since another owner may have taken over during it.
@@ -381,22 +406,33 @@ impl StreamWriter {
         Ok(labels.iter().map(|labels| stored.get(labels).cloned().unwrap_or_default()).collect())
     }
 
-    /// Writes samples, and retries while too few replicas accept them.
+    /// Writes samples, and counts those that are not stored as lost.
     async fn write(&self, points: &[Point<'_>], end_ns: i64) {
+        let outcome = self.try_write(points, end_ns).await;
+        self.store.lose_unwritten(points.len() as u64, outcome);
+    }
+
+    /// Writes samples of the interval that ends at `end_ns`, and retries while too few replicas
+    /// accept them. Returns the outcome of the last attempt.
+    async fn try_write(
+        &self,
+        points: &[Point<'_>],
+        end_ns: i64,
+    ) -> Result<WriteOutcome, CoordinatorError> {
         if points.is_empty() {
-            return;
+            return Ok(WriteOutcome::default());
         }
+
         loop {
             let mut batch = WriteBatch::default();
             let mut append = add(&mut batch);
             points.iter().for_each(|(labels, time_ns, value)| append(labels, *time_ns, *value));
             drop(append);
 
-            let count = batch.samples.len() as u64;
             let outcome = self.store.write(self.storage.as_ref(), &mut batch).await;
             let is_transient = |of: &WriteOutcome| of.unavailable.count + of.retryable.count > 0;
             if !outcome.as_ref().is_ok_and(is_transient) || !self.may_retry(end_ns) {
-                return self.store.lose_unwritten(count, outcome);
+                return outcome;
             }
 
             time::sleep(RETRY_AFTER).await;
@@ -412,6 +448,9 @@ struct Row {
     is_unknown: bool,
     /// Whether storage has the interval already.
     is_stored: bool,
+    /// The time in milliseconds and the value of the stored sample from which the series
+    /// continues, if it was looked up.
+    base: Option<(i64, f64)>,
 }
 
 impl Row {
@@ -423,8 +462,9 @@ impl Row {
     fn continue_from(&mut self, points: &[(i64, f64)], kept: &mut Untimed) {
         let first_ms = Timestamp(self.samples.first_ns()).to_ms();
         let (before, after) = points.split_at(points.partition_point(|(ms, _)| *ms < first_ms));
-        if let Some((_, value)) = before.iter().rfind(|(_, value)| !is_stale(*value)) {
-            kept.rebase(&mut self.samples, *value);
+        self.base = before.iter().rfind(|(_, value)| !is_stale(*value)).copied();
+        if let Some((_, value)) = self.base {
+            kept.rebase(&mut self.samples, value);
             self.is_unknown = false;
         }
 
@@ -433,6 +473,23 @@ impl Row {
             self.is_stored = true;
             self.is_unknown = false;
         }
+    }
+
+    /// If the stored samples of a total end before the interval that begins at `begin_ns`, the
+    /// samples that repeat the last one at both ends of that gap.
+    ///
+    /// For example, with intervals of 10 s, storage has 100 at 0:10, and the interval begins at
+    /// 0:50. The total 100 at 0:20 replaces a higher one that a minority of the replicas may have.
+    /// The total 100 at 0:50 is the sample that the interval's own sample directly follows.
+    fn gap(&self, begin_ns: i64, length: Span) -> impl Iterator<Item = (i64, f64)> {
+        let base = self.base.filter(|(_, value)| self.samples.is_total() && value.is_finite());
+        base.into_iter().flat_map(move |(base_ms, value)| {
+            let base_ns = Timestamp::from_ms_saturating(base_ms).0;
+            let next_ns = end_of(base_ns, length);
+            let first = (next_ns < begin_ns).then_some((next_ns, value));
+            let last = (base_ms < Timestamp(begin_ns).to_ms()).then_some((begin_ns, value));
+            first.into_iter().chain(last)
+        })
     }
 }
 

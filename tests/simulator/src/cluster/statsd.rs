@@ -80,8 +80,9 @@ pub(super) async fn check_exact(sim: &Simulation) -> Result<(), String> {
     if stored == sent { Ok(()) } else { Err(format!("{stored:?} of {sent:?}")) }
 }
 
-/// Each owner ends in turn while increments go to all nodes. Then all end between two increments,
-/// and only storage has the totals. At last two owners store the same intervals.
+/// First all owners die during a write, once with new counters and once with stored ones. Then each
+/// owner ends in turn while increments go to all nodes. Then all end between two increments, and
+/// only storage has the totals. At last two owners store the same intervals.
 pub(super) async fn takeovers(stage: &Stage) {
     let [a, b, l, _] = stage.nodes();
     let sim = &stage.sim;
@@ -94,6 +95,11 @@ pub(super) async fn takeovers(stage: &Stage) {
     };
     let wait_until_exact =
         async || until("the StatsD totals are wrong", async || check_exact(sim).await).await;
+
+    for _ in 0..2 {
+        die_during_write(stage).await;
+    }
+
     send_for(3000).await;
     for owner in [a, b, l] {
         sim.end_somehow(owner).await;
@@ -111,6 +117,36 @@ pub(super) async fn takeovers(stage: &Stage) {
     wait_until_exact().await;
 
     contest(stage).await;
+}
+
+/// All owners lose their power while the write of an interval is synced on only one of the three
+/// replicas. The other two continue with smaller increments before that replica returns, so its
+/// samples would be higher than the later ones.
+async fn die_during_write(stage: &Stage) {
+    let [a, b, l, _] = stage.nodes();
+    let sim = &stage.sim;
+    b.stall_log();
+    l.stall_log();
+    for _ in 0..10 {
+        increment(sim, a).await;
+    }
+    stage.wait(5000).await;
+    for owner in [a, b, l] {
+        stage.crash(owner, Crash::Power).await;
+    }
+
+    sim.start(b);
+    sim.start(l);
+    stage.wait(6000).await;
+    increment(sim, b).await;
+    stage.wait(6000).await;
+
+    sim.start_all();
+    stage.wait(6000).await;
+    let stored = until("the StatsD totals are not read", async || totals(sim).await).await;
+
+    // The increments of the interrupted write are lost, and later checks must not expect them.
+    sim.statsd_sent.replace(stored);
 }
 
 /// Two owners that do not reach each other get different increments. The third makes a majority
