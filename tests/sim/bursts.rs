@@ -201,15 +201,7 @@ fn survive(burst: Burst) {
         assert!(metric("m3ring_samples_stored_total").await >= sent);
         for number in [0, burst.requests / 2, burst.requests - 1] {
             let (name, value) = &burst.labels(&mut Rng::new(number))[0];
-            let text = format!("count(burst%7B{name}=~%22{value:.16}.*%22%7D)");
-            let mut found = query(&text).await;
-
-            // The labels of a file may not fit beside the memory that is kept free for a flush. The
-            // rejection makes the node free memory, so one retry must succeed.
-            if found.status == 429 {
-                time::sleep(SECOND).await;
-                found = query(&text).await;
-            }
+            let found = query(&format!("count(burst%7B{name}=~%22{value:.16}.*%22%7D)")).await;
             assert_eq!(found.json()["data"]["result"][0]["value"][1], "1", "{found}");
         }
 

@@ -51,6 +51,15 @@ pub(super) enum ObjectUse<'a> {
     Only(&'a dyn Fn(&[u8]) -> bool),
 }
 
+/// Whether a search that lacks memory ends, so that it can start over after an eviction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Restart {
+    Never,
+    Allowed,
+    /// The search has failed only to release its files.
+    Due,
+}
+
 impl Scanner {
     /// The time slices and limits of a read for background work, such as downsampling or repair.
     pub(super) async fn read_budget(&self, deadline: Monotonic) -> ReadBudget<'_> {
@@ -80,6 +89,7 @@ impl Scanner {
             is_canceled: None,
             query: None,
             files: (0, None),
+            restart: Restart::Never,
             objects: ObjectUse::Required,
             bucket: Rc::default(),
             counted_requests: 0,
@@ -104,6 +114,7 @@ pub(super) struct ReadBudget<'a> {
     /// The bytes of the files that stay open only for this read, and their reservation in the
     /// query's memory account.
     files: (u64, Option<Reservation>),
+    restart: Restart,
     pub(super) objects: ObjectUse<'a>,
     pub(super) bucket: Rc<BucketUsage>,
     /// How many of this read's bucket requests have been added to the query's account.
@@ -289,10 +300,45 @@ impl<'a> ReadBudget<'a> {
             if let Some(reservation) = memory.reserve_for_query(bytes) {
                 return Ok(Some(reservation));
             }
+            if self.restart == Restart::Allowed && scanner.flusher.expects_eviction() {
+                self.restart = Restart::Due;
+                return Err(FetchError::Canceled);
+            }
             if time::now() >= until {
                 return Err(FetchError::Memory(memory.reject_large_query(bytes)));
             }
             self.wait(time::sleep(RESERVATION_RETRY_EVERY)).await?;
+        }
+    }
+
+    /// Runs `search`. If it lacks memory while the core evicts series, runs it once more after the
+    /// eviction, for which it waits at most [`MEMORY_WAIT_MAX`].
+    ///
+    /// The search cannot wait in place. It holds the core's list of files, and the eviction frees
+    /// memory only after all earlier holders have dropped that list.
+    pub(super) async fn search_around_eviction<T>(
+        &mut self,
+        search: impl AsyncFn(&mut Self) -> Result<T, FetchError>,
+    ) -> Result<T, FetchError> {
+        let held_bytes = self.files.0;
+        self.restart = Restart::Allowed;
+
+        loop {
+            let found = search(self).await;
+            if std::mem::replace(&mut self.restart, Restart::Never) != Restart::Due {
+                return found;
+            }
+            assert!(found.is_err(), "a search ends when it gets no memory");
+
+            self.files.0 = held_bytes;
+            if let Some(reservation) = &mut self.files.1 {
+                reservation.shrink_to(held_bytes);
+            }
+
+            let until = time::now().plus(MEMORY_WAIT_MAX);
+            while self.scanner.flusher.is_reclaiming() && time::now() < until {
+                self.wait(time::sleep(RESERVATION_RETRY_EVERY)).await?;
+            }
         }
     }
 

@@ -144,6 +144,22 @@ impl Scanner {
         &self,
         namespace: NamespaceId,
         selectors: &[&[Matcher]],
+        range_ns: (i64, i64),
+        shards: Option<&ShardSet>,
+        purpose: Purpose,
+        budget: &mut ReadBudget<'_>,
+    ) -> Result<Matches, FetchError> {
+        let search = async |budget: &mut ReadBudget<'_>| {
+            self.find_once(namespace, selectors, range_ns, shards, purpose, budget).await
+        };
+        budget.search_around_eviction(search).await
+    }
+
+    /// One attempt of [`Self::find`].
+    async fn find_once(
+        &self,
+        namespace: NamespaceId,
+        selectors: &[&[Matcher]],
         (from_ns, to_ns): (i64, i64),
         shards: Option<&ShardSet>,
         purpose: Purpose,

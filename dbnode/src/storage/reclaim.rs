@@ -231,6 +231,13 @@ impl FlushManager {
             || self.reclaimer.schedule.borrow().is_urgent_by(soon)
     }
 
+    /// Like [`Self::is_reclaiming`], but also takes into account a request that has just lacked
+    /// memory, which the core would otherwise notice only at its next periodic check.
+    pub(super) fn expects_eviction(&self) -> bool {
+        self.observe_pressure();
+        self.is_reclaiming()
+    }
+
     /// Begins an attempt to free memory if one is due, and returns whether it did. The caller then
     /// evicts series and flushes.
     pub(super) fn begin_attempt(&self) -> bool {
