@@ -61,6 +61,24 @@ impl Findings {
     }
 }
 
+/// Reports each of Prometheus' flags for retention that a file or one of the node's own flags has
+/// overridden with another value. The node may then keep less than its user expects.
+pub(super) fn report_overridden_retention(sources: &Sources, config: &mut Config) {
+    let (time, size) = config.default_retention;
+    for (setting, _) in &sources.retention_flags {
+        let key = setting.names[0];
+        let (flag, is_overridden) = match key {
+            "retention" => ("time", config.retention != time),
+            _ => ("size", config.retention_size != size),
+        };
+        if is_overridden {
+            let value = setting.value(config);
+            let text = format!("--storage.tsdb.retention.{flag} ({key}: {value} overrides it)");
+            push_once(&mut config.prometheus.unfollowed_flags, &text);
+        }
+    }
+}
+
 pub(super) struct Unfollowed {
     pub(super) key: &'static str,
     /// Why the key has no effect, or what to use instead.

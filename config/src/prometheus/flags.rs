@@ -52,8 +52,8 @@ const fn ignored_switch(why: &'static str) -> Meaning {
     Meaning::Switch(Effect::Warning(why), Effect::Warning(why))
 }
 
-/// The flags of Prometheus 3, and some from earlier versions. `--config.file`, `--web.config.file`
-/// and `--log.*` are not listed, since the node has them as its own flags.
+/// The flags of Prometheus 3, and some of earlier versions and of Debian's build. `--config.file`,
+/// `--web.config.file` and `--log.*` are not listed, since the node has them as its own flags.
 const FLAGS: &[(&str, Meaning)] = {
     use Effect::{Same, Warning};
     use Meaning::{Idle, Key, Switch};
@@ -89,6 +89,7 @@ const FLAGS: &[(&str, Meaning)] = {
         ("storage.agent.path", Key("dataDir")),
         ("storage.agent.retention.max-time", Idle("see --retention")),
         ("storage.agent.retention.min-time", Idle("see --retention")),
+        ("storage.agent.use-lockfile", TUNING_SWITCH),
         ("storage.agent.wal-compression", TUNING_SWITCH),
         ("storage.agent.wal-compression-type", TUNING),
         ("storage.agent.wal-segment-size", TUNING),
@@ -113,6 +114,7 @@ const FLAGS: &[(&str, Meaning)] = {
         ("storage.tsdb.retention.size", Meaning::RetentionSize),
         ("storage.tsdb.retention.time", Key("retention")),
         ("storage.tsdb.samples-per-chunk", TUNING),
+        ("storage.tsdb.use-lockfile", TUNING_SWITCH),
         ("storage.tsdb.wal-compression", TUNING_SWITCH),
         ("storage.tsdb.wal-compression-type", TUNING),
         ("storage.tsdb.wal-segment-size", TUNING),
@@ -125,8 +127,10 @@ const FLAGS: &[(&str, Meaning)] = {
         ("web.enable-remote-write-receiver", ENDPOINTS),
         ("web.external-url", Meaning::ExternalUrl),
         (LISTEN, Meaning::Listen),
+        ("web.local-assets", Idle("the web UI is part of the binary")),
         ("web.max-connections", Key("http.connectionsMax")),
         ("web.max-notifications-subscribers", Idle("there is no stream of notifications")),
+        ("web.metadata.default-time-range", Idle("give searches a start and an end")),
         ("web.page-title", Idle("the web UI has its own title")),
         ("web.read-timeout", Idle("see the timeouts under http in m3ring config")),
         ("web.remote-write-receiver.accepted-protobuf-messages", Idle("both are accepted")),

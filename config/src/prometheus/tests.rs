@@ -38,7 +38,8 @@ const FLAGS: [(Outcome, &str); 4] = [
         web.console.libraries=a web.page-title=a web.search.max-limit=1
         storage.tsdb.min-block-duration=2h storage.tsdb.max-block-duration=2h
         storage.tsdb.max-block-chunk-segment-size=1GB storage.tsdb.wal-segment-size=16MB
-        storage.tsdb.no-lockfile no-storage.tsdb.no-lockfile
+        storage.tsdb.no-lockfile no-storage.tsdb.no-lockfile storage.tsdb.use-lockfile
+        storage.agent.use-lockfile web.local-assets=a web.metadata.default-time-range=1d
         storage.tsdb.allow-overlapping-compaction no-storage.tsdb.allow-overlapping-compaction
         storage.tsdb.wal-compression no-storage.tsdb.wal-compression
         storage.tsdb.wal-compression-type=zstd storage.tsdb.head-chunks-write-queue-size=1
@@ -251,6 +252,18 @@ fn a_value_beyond_the_bounds_becomes_the_nearest_one() {
     assert!(config.unsupported_keys_line().unwrap().contains("time: 200y (100y applies"));
 
     assert!(load("", "retention: 200y").unwrap_err().contains("up to 100 years"));
+}
+
+#[test]
+fn a_retention_flag_that_a_file_overrides_is_reported() {
+    let warning = |flag: &str, file: &str| load(flag, file).unwrap().unfollowed_flags_line();
+    let time = "storage.tsdb.retention.time=5y";
+    let size = "storage.tsdb.retention.size=2GB";
+
+    assert!(warning(time, "retention: 1y").unwrap().contains("retention: 8760h overrides"));
+    assert!(warning(size, "retentionSize: 1GiB").unwrap().contains("retentionSize"));
+    assert_eq!(warning(time, "retention: 5y"), None);
+    assert_eq!(warning(time, "retentionSize: 1GiB"), None);
 }
 
 #[test]
