@@ -14,6 +14,25 @@ use m3_config::{
 const FILES_MAX: usize = 16;
 /// The long flags that are neither settings nor in [`FLAGS`].
 const OTHER_FLAGS: [&str; 5] = ["check", "check-start", "config.file", "help", "version"];
+/// The commands of promtool, which users of Prometheus type out of habit, and their equivalents.
+/// `None` if there is none, because promtool itself serves the purpose.
+const PROMTOOL_COMMANDS: [(&str, Option<&str>); 15] = [
+    ("check config", Some("--check -f FILE")),
+    ("check web-config", Some("--check --web.config.file FILE")),
+    ("check rules", Some("rules check FILE")),
+    ("check healthy", Some("health")),
+    ("check ready", Some("health")),
+    ("check metrics", None),
+    ("check service-discovery", None),
+    ("test rules", Some("rules test FILE")),
+    ("tsdb list", Some("inspect")),
+    ("tsdb dump", Some("export FORMAT")),
+    ("tsdb create-blocks-from rules", Some("rules backfill FILE")),
+    ("tsdb create-blocks-from openmetrics", Some("import openmetrics FILE")),
+    ("query", None),
+    ("push metrics", None),
+    ("promql", None),
+];
 
 /// An invalid command line.
 #[derive(Debug, thiserror::Error)]
@@ -46,8 +65,15 @@ pub(super) enum UsageError {
     NoFlag(&'static str),
     #[error("unknown command {0:?}; did you mean {names}?", names = .1.join(" or "))]
     OnlySubcommand(String, Vec<&'static str>),
-    #[error("unknown command \"check {0}\"; did you mean m3ring --check {1} FILE?")]
-    CheckCommand(String, &'static str),
+    #[error("unknown command {0:?}; did you mean m3ring {1}?")]
+    PromtoolCommand(&'static str, &'static str),
+    #[error("unknown command {0:?}; use promtool for it, which also works with the node's URL")]
+    OnlyInPromtool(&'static str),
+    #[error(
+        "unknown flag --url; a command reaches the node at M3RING_URL, or at the address in its \
+         configuration"
+    )]
+    UrlFlag,
     #[error("unknown command {0:?}; see m3ring help")]
     UnknownCommand(String),
     #[error("unknown command {0:?}; did you mean {1}?")]
@@ -227,15 +253,11 @@ impl Invocation {
 /// `kv`, the group's first command.
 fn command_of(words: &[String]) -> Result<&'static Command, UsageError> {
     let Some(first) = words.first() else { return Ok(&NODE) };
-    // `check config` and `check web-config` are commands of promtool, so suggest our equivalents.
-    if let ("check", Some(what)) = (first.as_str(), words.get(1)) {
-        match what.as_str() {
-            "config" => return Err(UsageError::CheckCommand(what.clone(), "-f")),
-            "web-config" => {
-                return Err(UsageError::CheckCommand(what.clone(), "--web.config.file"));
-            }
-            _ => {}
-        }
+    let is_typed = |name: &str| words.iter().take(name.split(' ').count()).eq(name.split(' '));
+    match PROMTOOL_COMMANDS.into_iter().find(|(name, _)| is_typed(name)) {
+        Some((name, Some(ours))) => return Err(UsageError::PromtoolCommand(name, ours)),
+        Some((name, None)) => return Err(UsageError::OnlyInPromtool(name)),
+        None => {}
     }
 
     let group = COMMANDS.iter().filter(|command| command.group() == first);
@@ -286,6 +308,7 @@ fn setting_of(name: &str) -> Result<&'static Setting, UsageError> {
                 return UsageError::NoFlag(setting.names[0]);
             }
             Some(setting) => return UsageError::MisspelledFlag(name.to_owned(), setting.flag),
+            None if key == "url" => return UsageError::UrlFlag,
             None => {}
         }
 

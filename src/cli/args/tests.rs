@@ -28,6 +28,22 @@ fn errors_name_the_mistake() {
             "check config p.yml",
             "unknown command \"check config\"; did you mean m3ring --check -f FILE?",
         ),
+        ("check ready", "unknown command \"check ready\"; did you mean m3ring health?"),
+        ("tsdb list data", "unknown command \"tsdb list\"; did you mean m3ring inspect?"),
+        (
+            "tsdb create-blocks-from rules r.yml",
+            "unknown command \"tsdb create-blocks-from rules\"; did you mean m3ring rules backfill \
+             FILE?",
+        ),
+        (
+            "query instant http://localhost:7201 up",
+            "unknown command \"query\"; use promtool for it, which also works with the node's URL",
+        ),
+        (
+            "rules backfill r.yml --url=http://a",
+            "unknown flag --url; a command reaches the node at M3RING_URL, or at the address in its \
+             configuration",
+        ),
         ("--dataDir x", "unknown flag --dataDir; did you mean --data-dir?"),
         (
             "--memory.limit 1GB",
