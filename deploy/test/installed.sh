@@ -135,6 +135,25 @@ restarts_on_upgrade() {
   ok "an upgrade restarts the node, keeps configuration and data, and leaves the old one if the new one would not start"
 }
 
+# The drop-in of the manual's recipe for replacing a Prometheus gives the node a second file.
+checks_the_files_of_a_drop_in() {
+  local before drop_ins=$root/etc/systemd/system/m3ring.service.d
+  local files="-f /etc/m3ring/second.yml -f /etc/m3ring/m3ring.yml"
+  before=$(main_process)
+  mkdir "$drop_ins"
+  printf '[Service]\nExecStartPre=\nExecStartPre=/usr/bin/m3ring --check-start %s\nExecStart=\nExecStart=/usr/bin/m3ring %s\n' \
+    "$files" "$files" >"$drop_ins/second.conf"
+  echo "no_such_key: 1" >"$root/etc/m3ring/second.yml"
+
+  dpkg_inside -i /tmp/m3ring.deb
+  grep -q 'second.yml.*no_such_key' "$work/dpkg" || fail "the upgrade does not check the file of a drop-in: $(cat "$work/dpkg")"
+  [ "$(main_process)" = "$before" ] || fail "the node was stopped although the file of its drop-in is invalid"
+
+  rm -r "$drop_ins" "$root/etc/m3ring/second.yml"
+  inside systemctl daemon-reload
+  ok "an upgrade checks the files that a drop-in gives to the node"
+}
+
 # The node starts with a job whose files are broken, and with variables that only its unit has.
 restarts_with_tolerated_mistakes() {
   local before drop_ins=$root/etc/systemd/system/m3ring.service.d config=$root/etc/m3ring/m3ring.yml
