@@ -151,7 +151,9 @@ impl StatusHandler {
     pub(super) async fn runtime(&self, json: &mut String) -> Result<(), ApiError> {
         let mut corrupt = 0;
         let mut has_bad_file = false;
+        let mut loaded = None;
         for stats in self.core.core_stats().await? {
+            loaded = loaded.or(stats.scraping.jobs_loaded);
             has_bad_file |= stats.ruler.are_files_bad
                 || stats.scraping.is_file_bad
                 || stats.relabeling.is_file_bad
@@ -170,7 +172,7 @@ impl StatusHandler {
         object.text("hostname", &self.core.shared.hostname).text("serverTime", &now.to_string());
         object
             .plain("reloadConfigSuccess", !has_bad_file)
-            .text("lastConfigTime", &started.to_string());
+            .text("lastConfigTime", &loaded.unwrap_or(started).to_string());
         object.plain("corruptionCount", corrupt).plain("goroutineCount", 0);
         object.plain("GOMAXPROCS", self.core.coordinator.cores().len());
         object.plain("GOMEMLIMIT", self.core.shared.storage.memory.limit());
@@ -223,12 +225,17 @@ fn push_flags(json: &mut String, config: &Config, retention: &str) {
     flags.insert("storage.tsdb.retention.time", retention.to_owned());
     flags.insert("storage.tsdb.retention.size", size);
 
+    // A setting is listed under its key in the configuration file, and under its flag.
+    for setting in SETTINGS {
+        flags.insert(setting.names[0], setting.value(config));
+        if !setting.flag.is_empty() {
+            flags.entry(setting.flag).or_insert_with(|| setting.value(config));
+        }
+    }
+
     let mut object = Object::begin(json);
     for (flag, value) in flags {
         object.text(flag, &value);
-    }
-    for setting in SETTINGS {
-        object.text(setting.names[0], &setting.value(config));
     }
     object.end();
 }

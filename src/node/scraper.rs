@@ -94,6 +94,7 @@ impl Scraper {
 
     pub(super) fn stats(&self) -> ScrapingStats {
         let is_file_bad = self.manager.as_ref().is_some_and(|manager| manager.is_file_bad());
-        ScrapingStats { is_file_bad, ..self.scheduler.stats() }
+        let jobs_loaded = self.manager.as_ref().and_then(|manager| manager.jobs_loaded());
+        ScrapingStats { is_file_bad, jobs_loaded, ..self.scheduler.stats() }
     }
 }

@@ -282,6 +282,7 @@ fn status_endpoints_describe_the_node() {
     // The harness spreads its nodes over the machine's CPUs.
     let cpus = format!("1 (cpus [{}])", flags["io.cores"].as_str().unwrap());
     assert!(node.stderr().contains(&cpus), "{cpus}: {}", node.stderr());
+    assert_eq!(flags["cores"], flags["io.cores"], "a flag is also listed under its own name");
 
     let yaml = data("status/config")["yaml"].as_str().unwrap().to_owned();
     assert!(yaml.contains("\n    timeout: 30s\n"), "{yaml}");

@@ -19,6 +19,7 @@ use m3_http::api::ApiError;
 use m3_http::api::scrape::ScrapeCall;
 use m3_http::client::Url;
 use m3_io::{Notify, Semaphore, boxed, race, time};
+use m3_metric::Timestamp;
 use m3_ruler::scraped::Scraping;
 use m3_state::scrape::{Assignment, ScrapeMessage, Target};
 use std::cell::{Cell, RefCell};
@@ -91,6 +92,12 @@ impl Manager {
     #[must_use]
     pub fn is_file_bad(&self) -> bool {
         self.files.is_bad.get() || self.operator.is_bad.get()
+    }
+
+    /// When changed files of the node's own scrape jobs were last loaded, if ever.
+    #[must_use]
+    pub fn jobs_loaded(&self) -> Option<Timestamp> {
+        self.files.loaded.get()
     }
 
     /// Reads the scrape jobs again. Returns whether any file configures scraping.

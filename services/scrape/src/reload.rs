@@ -7,8 +7,8 @@ use m3_config::read_file;
 use m3_config::scrape::Jobs;
 use m3_config::watch::{Rejection, WatchedFile, poll_file};
 use m3_io::external::{self, FILE_TIMEOUT};
-use m3_io::{Notify, Semaphore};
-use m3_metric::btree;
+use m3_io::{Notify, Semaphore, time};
+use m3_metric::{Timestamp, btree};
 use serde_json::Value as Json;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +28,8 @@ pub(crate) struct JobFiles {
     /// Set when `jobs` changes.
     pub are_new: Cell<bool>,
     pub is_bad: Cell<bool>,
+    /// When the files were last loaded without an error.
+    pub loaded: Cell<Option<Timestamp>>,
     watched: WatchedFile<Texts>,
     /// The files that were not empty at the last successful reload.
     nonempty_files: RefCell<BTreeSet<PathBuf>>,
@@ -45,6 +47,7 @@ impl JobFiles {
             jobs: RefCell::new(env.config().scrape.jobs.clone()),
             are_new: Cell::new(true),
             is_bad: Cell::new(false),
+            loaded: Cell::new(None),
             watched: WatchedFile::default(),
             nonempty_files: RefCell::new(env.config().files.iter().cloned().collect()),
             at_start: OnceCell::new(),
@@ -149,6 +152,8 @@ impl JobFiles {
             self.are_new.set(true);
             self.changed.notify_waiters();
         }
+
+        self.loaded.set(Some(Timestamp(time::wall_ns())));
         Ok(())
     }
 }

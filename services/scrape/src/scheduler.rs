@@ -158,6 +158,7 @@ impl Scheduler {
             growth_bytes: self.env.assignment.borrow().growth.used(),
             kubernetes_bytes: self.env.watches.bytes.get() as u64,
             is_file_bad: false,
+            jobs_loaded: None,
         }
     }
 

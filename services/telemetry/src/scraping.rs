@@ -2,6 +2,7 @@
 
 use super::exposition::{COUNTER, Exposition, GAUGE};
 use super::scrape::Scrape;
+use m3_metric::Timestamp;
 use std::collections::BTreeMap;
 
 /// The counters of one core.
@@ -16,6 +17,8 @@ pub struct ScrapingStats {
     pub kubernetes_bytes: u64,
     /// Whether the last reload of the scrape jobs failed. Only core 0 sets this.
     pub is_file_bad: bool,
+    /// When changed files of scrape jobs were last loaded. Only core 0 sets this.
+    pub jobs_loaded: Option<Timestamp>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]

@@ -166,6 +166,27 @@ fn missing_files_are_skipped_until_they_exist_and_then_must_stay() {
 }
 
 #[test]
+fn the_runtime_information_has_the_time_of_the_last_reload() {
+    let node = start_with(&json!({ "scrape_configs": [{ "job_name": "first" }] }), &[]);
+    // Without their suffix, these times sort as text.
+    let time = |field: &str| {
+        let runtime = data(&mut node.client(), "/api/v1/status/runtimeinfo");
+        runtime[field].as_str().unwrap().trim_end_matches('Z').to_owned()
+    };
+    node.client().send("POST", "/-/reload", &[], b"").expect(200);
+    let before = time("serverTime");
+    assert!(time("lastConfigTime") < before);
+
+    write(node.dir(), "prometheus.yml", "scrape_configs: [{job_nam: broken}]");
+    node.client().send("POST", "/-/reload", &[], b"").expect(500);
+    assert!(time("lastConfigTime") < before, "a failed reload does not count");
+
+    write(node.dir(), "prometheus.yml", "scrape_configs: [{job_name: second}]");
+    node.client().send("POST", "/-/reload", &[], b"").expect(200);
+    assert!(time("lastConfigTime") > before);
+}
+
+#[test]
 fn an_unread_prometheus_yml_is_named() {
     let dir = prepare(&json!({}));
     let words = "ignores prometheus.yml in its working directory";
