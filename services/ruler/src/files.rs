@@ -2,7 +2,8 @@
 //!
 //! A cluster has one set of rule files: those of the node on which they changed last. The document
 //! has an entry for each node with a digest of that node's files, so a node that restarts with
-//! unchanged files never brings older rules back.
+//! unchanged files never brings older rules back. Nor does a node that starts with a missing or
+//! empty file remove that file's rules from the cluster.
 //!
 //! Coordinators have no ids and share one entry. A coordinator without files cannot know whether
 //! another coordinator has some, so it removes only the shared entry, not the rules. The rules are
@@ -16,7 +17,9 @@ use m3_io::budget::Share;
 use m3_io::external::{self, FILE_TIMEOUT};
 use m3_io::{race, run_blocking, time};
 use m3_scrape::summary_of;
-use m3_state::settings::rule_files::{Namespace, RuleFilesError, check_complete, read_files};
+use m3_state::settings::rule_files::{
+    Namespace, RuleFilesError, check_complete, lost_names, read_files,
+};
 use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
@@ -231,6 +234,10 @@ impl Manager {
             self.digest_of(FILES).is_some_and(|of| of != self.files.borrow().loaded.digest);
         let problem = match &result {
             Err(why) if differs || is_missing => Some(format!("the cluster does not have the rule files of node {me} yet: {why}")),
+            _ if differs && let Some(name) = self.lost_names().first() => Some(format!(
+                "the rule files of node {me} differ from the cluster's, and its {name} is missing \
+                 or empty: restore that file, or write groups: [] into it to remove its rules"
+            )),
             _ => differs.then(|| format!(
                 "the rule files of node {me} are not in force, since another node has newer ones: \
                  give all nodes the same files"
@@ -240,11 +247,17 @@ impl Manager {
         result
     }
 
+    /// The names, without directories, of this node's rule files that are missing or empty.
+    fn lost_names(&self) -> Vec<String> {
+        lost_names(&self.env.config().ruler.files(), &self.files.borrow().texts)
+    }
+
     /// The node's rule files, ready to be published. `None` unless the node currently belongs to
     /// the cluster, so that a machine which was removed cannot overwrite the cluster's rules.
     fn offer(&self) -> Option<Offer> {
         let others = self.node.others()?;
         others.view.topology.as_ref()?;
+        let lost = self.lost_names();
         let mut files = self.files.borrow_mut();
         files.may_be_outdated |= files.are_published || others.view.is_left_out(self.me());
 
@@ -253,6 +266,7 @@ impl Manager {
             placed: others.view.addresses.keys().cloned().collect(),
             files: Arc::clone(&files.texts),
             invalid: self.operator_files.borrow().invalid.clone(),
+            lost,
             may_be_outdated: files.may_be_outdated,
         })
     }
@@ -269,10 +283,21 @@ struct Offer {
     /// The names of the Prometheus operator's files of which this node has no valid version. The
     /// cluster keeps its current version of these files.
     invalid: Vec<String>,
+    /// The names, without directories, of the node's files that are missing or empty.
+    lost: Vec<String>,
     may_be_outdated: bool,
 }
 
 impl Offer {
+    /// Whether the cluster has rules in a file that is missing or empty on this node. Files are
+    /// counted, since several directories may have one of the same name.
+    fn lacks_file_of(&self, document: &Document) -> bool {
+        let count = |files: &[Namespace], name: &str| {
+            files.iter().filter(|file| base_name(file) == name && !file.is_empty()).count()
+        };
+        self.lost.iter().any(|name| count(&document.namespaces, name) > count(&self.files, name))
+    }
+
     fn apply(&self, document: &mut Document) {
         if self.files.is_empty() {
             // The rules are deleted only when the last node that had files no longer has any. A
@@ -283,6 +308,12 @@ impl Offer {
                     document.delete_if_unclaimed();
                 }
             }
+            return;
+        }
+
+        // The node's entry keeps its digest, so that restoring the file does not count as a change.
+        if self.lacks_file_of(document) {
+            document.nodes.entry(self.node.clone()).or_default();
             return;
         }
 
@@ -324,11 +355,45 @@ mod tests {
             placed: ["n".into()].into(),
             files: [file("/a", "2")].into(),
             invalid: vec!["/b".to_owned()],
+            lost: Vec::new(),
             may_be_outdated: false,
         };
 
         offer.apply(&mut document);
         assert_eq!(document.namespaces, [file("/a", "2"), file("/b", "1")]);
+    }
+
+    #[test]
+    fn a_node_that_starts_with_a_missing_or_empty_file_removes_no_rules() {
+        let mut document = Document::default();
+        let patterns = ["/a.yml", "/b.yml", "/never/a.yml"].map(PathBuf::from);
+        let files = |a: &str, b: Option<&str>| {
+            let file = |name: &str, yaml: &str| Namespace { name: name.into(), yaml: yaml.into() };
+            Vec::from_iter([file("/a.yml", a)].into_iter().chain(b.map(|b| file("/b.yml", b))))
+        };
+
+        for (node, own, in_force) in [
+            ("n", files("1", Some("1")), files("1", Some("1"))),
+            ("m", files("2", Some("1")), files("2", Some("1"))),
+            ("n", files("1", None), files("2", Some("1"))),
+            ("n", files("1", Some("\n")), files("2", Some("1"))),
+            ("new", files("3", None), files("2", Some("1"))),
+            ("n", files("1", Some("1")), files("2", Some("1"))),
+            ("n", files("1", Some("groups: []")), files("1", Some("groups: []"))),
+        ] {
+            let offer = Offer {
+                node: node.to_owned(),
+                placed: BTreeSet::new(),
+                files: own.as_slice().into(),
+                invalid: Vec::new(),
+                lost: lost_names(&patterns, &own),
+                may_be_outdated: false,
+            };
+
+            offer.apply(&mut document);
+            assert_eq!(document.namespaces, in_force, "after {node} with {own:?}");
+            assert!(document.nodes.contains_key(node));
+        }
     }
 
     #[test]
@@ -351,6 +416,7 @@ mod tests {
                 placed: ["a", "b", "c"].map(Arc::from).into(),
                 files: own.map(|yaml| file(node, yaml)).into_iter().collect(),
                 invalid: Vec::new(),
+                lost: Vec::new(),
                 may_be_outdated: node == "added",
             };
 

@@ -33,18 +33,43 @@ pub struct Namespace {
 }
 
 impl Namespace {
+    /// Whether the text has nothing but white space, as during a failed deployment.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.yaml.trim().is_empty()
+    }
+
     pub fn parse(&self) -> Result<Parsed<Vec<Group>>, RuleFilesError> {
         let invalid = |error| RuleFilesError::Invalid { file: self.name.clone(), error };
         parse_file(&self.yaml).map_err(invalid)
     }
 }
 
+fn has_wildcards(pattern: &Path) -> bool {
+    pattern.to_string_lossy().contains(['*', '?', '['])
+}
+
 /// The `patterns` without wildcards whose file does not exist. Uses blocking I/O.
 pub fn missing_files(patterns: &[PathBuf]) -> impl Iterator<Item = &PathBuf> {
-    patterns.iter().filter(|pattern| {
-        !pattern.to_string_lossy().contains(['*', '?', '['])
-            && matches!(pattern.try_exists(), Ok(false))
-    })
+    patterns
+        .iter()
+        .filter(|pattern| !has_wildcards(pattern) && matches!(pattern.try_exists(), Ok(false)))
+}
+
+/// The names, without directories, of the `files` that are empty, and of the files that `patterns`
+/// name without wildcards but that are not among `files`.
+#[must_use]
+pub fn lost_names(patterns: &[PathBuf], files: &[Namespace]) -> Vec<String> {
+    let is_read = |pattern: &Path| {
+        path::absolute(pattern)
+            .is_ok_and(|path| files.iter().any(|file| Path::new(&file.name) == path))
+    };
+    let patterns = patterns.iter().map(PathBuf::as_path);
+    let missing = patterns.filter(|pattern| !has_wildcards(pattern) && !is_read(pattern));
+    let empty = files.iter().filter(|file| file.is_empty()).map(|file| Path::new(&file.name));
+
+    let names = missing.chain(empty).filter_map(Path::file_name);
+    names.map(|name| name.to_string_lossy().into_owned()).collect()
 }
 
 /// Reads the files that match `patterns`, each once and in the order of their paths. As in
@@ -79,9 +104,8 @@ pub fn check_complete(
     before: &[Namespace],
     now: &[Namespace],
 ) -> Result<(), RuleFilesError> {
-    let is_empty = |file: &Namespace| file.yaml.trim().is_empty();
-    for file in now.iter().filter(|file| is_empty(file)) {
-        if before.iter().any(|old| old.name == file.name && !is_empty(old)) {
+    for file in now.iter().filter(|file| file.is_empty()) {
+        if before.iter().any(|old| old.name == file.name && !old.is_empty()) {
             return Err(RuleFilesError::Emptied(file.name.clone()));
         }
     }
