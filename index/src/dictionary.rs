@@ -127,8 +127,8 @@ impl Dictionary {
         number
     }
 
-    /// The number of the pair of label `name` and `value`. A new pair is added, with the series
-    /// `ordinal` as its first.
+    /// The number that identifies the label pair (`name`, `value`). An unknown pair is added first,
+    /// with a postings list that begins at the series `ordinal`.
     fn pair_of(&mut self, name: u32, value: &[u8], ordinal: u32) -> u32 {
         let (part, hash) = self.hash(name, value);
         let found = self.table[part].find(spread(hash), |slot| {

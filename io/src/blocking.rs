@@ -171,7 +171,8 @@ fn make_dirs(path: &Path) -> io::Result<()> {
     sync_parent(path)
 }
 
-/// Syncs all parents of an existing directory, except those that this process cannot have created.
+/// Syncs the ancestors of an existing directory, from its parent upward. Stops at the first one
+/// that this process cannot access, since the process cannot have created that one.
 fn sync_ancestors(path: &Path) -> io::Result<()> {
     let above = path.ancestors().skip(1);
     for dir in above.map(|dir| if dir.as_os_str().is_empty() { Path::new(".") } else { dir }) {

@@ -136,8 +136,9 @@ impl Budget {
         MemoryReservation { budget: Arc::clone(self), bytes: 0, headroom }
     }
 
-    /// Announces that the caller will free memory as soon as memory is scarce. Until the result is
-    /// dropped, writes that do not fit wait for that instead of being rejected.
+    /// Announces that the caller, such as a flush, will free memory as soon as memory is scarce.
+    /// Until the result is dropped, writes that do not fit wait for free memory instead of being
+    /// rejected.
     pub fn announce_release(self: &Arc<Self>) -> PendingRelease {
         self.pending_releases.fetch_add(1, Ordering::Relaxed);
         PendingRelease(Arc::clone(self))
@@ -159,13 +160,16 @@ impl Budget {
     }
 
     /// Sleeps briefly on behalf of a write that does not fit into memory. `until` is the write's
-    /// deadline, [`WAIT_MAX`] after it began to wait. Returns `true` if the write should check
-    /// again for free memory, and `false` if it must be rejected, which is then counted.
+    /// deadline, [`WAIT_MAX`] after it began to wait.
     ///
-    /// Before its deadline, a write is rejected only if no release is pending and none has ended
-    /// since [`WAIT_MAX`] before the write began to wait. Recent releases count because none is
-    /// pending between two flushes, although requests in flight and the allocators of other cores
-    /// are about to return memory.
+    /// Returns `true` if the write should check again for free memory, and `false` if it must be
+    /// rejected, which is then counted.
+    ///
+    /// Before its deadline, a write keeps waiting if something such as a flush is about to free
+    /// memory ([`Self::announce_release`]), or has finished doing so no earlier than [`WAIT_MAX`]
+    /// before the write began to wait. The second case covers the pause between two flushes:
+    /// nothing is announced then, but requests in flight and the allocators of other cores are
+    /// about to return memory.
     pub async fn delay_write(&self, until: Monotonic) -> bool {
         let is_recent = |at| until < self.begun.plus(Duration::from_micros(at) + 2 * WAIT_MAX);
         let may_get_room = self.is_release_pending()
@@ -199,7 +203,8 @@ impl Budget {
         self.rejected.load(Ordering::Relaxed)
     }
 
-    /// The message for a client when the limit is reached; `what` is the consequence.
+    /// The error message for a client when the memory limit is reached. `what` says what is
+    /// rejected as a result.
     #[must_use]
     pub fn rejection(&self, what: &str) -> String {
         let used = self.used() >> 20;

@@ -55,7 +55,8 @@ impl DescriptorShares {
         Self { files: number(files), connections: number(connections).min(usize::MAX / 4) }
     }
 
-    /// The limit on open files with which each of `cores` cores may have `connections` connections.
+    /// The limit on open files that the process needs so that its `cores` cores together can have
+    /// `connections` connections, besides the descriptors for storage.
     pub fn wanted(connections: u64, cores: usize) -> u64 {
         let cores = cores.max(1) as u64;
         let beyond = connections.saturating_sub(HIGH_PER_CORE * cores);

@@ -101,7 +101,8 @@ pub fn status() -> LogStatus {
     WRITER.get().map(|writer| writer.status()).unwrap_or_default()
 }
 
-/// Ends the log before the process exits: waits for the lines so far, and ignores later ones.
+/// Ends the log before the process exits: waits a limited time until the queued lines are written,
+/// and ignores lines that are logged later.
 pub fn finish() {
     if let Some(writer) = WRITER.get() {
         writer.finish(&EXIT_STEPS);

@@ -39,7 +39,9 @@ struct Peer<M> {
 }
 
 impl<M> Peer<M> {
-    /// Follows every message. Either this sees what the core awaits, or the core sees the message.
+    /// Wakes the receiving core if its inbox now has as many messages as it waits for in
+    /// [`Port::wait_for`]. Called after every send. No wakeup is lost: either this call sees the
+    /// new value of `awaited`, or the core sees the sent message when it checks its inbox.
     fn wake_if_filled(&self) {
         let awaited = self.awaited.load(Ordering::SeqCst);
         if awaited > 0 && self.inbox.len() >= awaited {
@@ -107,7 +109,7 @@ impl<M> Port<M> {
     /// [`Gone`] if that core has stopped or does not exist.
     pub async fn send(&self, to: CoreId, message: M) -> Result<(), Gone> {
         let peer = self.peers.get(to.index()).ok_or(Gone)?;
-        // In the common case this needs no future.
+        // Try without waiting first: the inbox usually has room, and then no future is needed.
         match peer.inbox.try_send(message) {
             Ok(()) => {}
             Err(flume::TrySendError::Disconnected(_)) => return Err(Gone),
@@ -196,8 +198,8 @@ impl<M> Port<M> {
         self.deferred.drain()
     }
 
-    /// Waits until the inbox has `count` messages or is full, or until `deadline`. The messages
-    /// before that do not wake the core.
+    /// Waits until the inbox has `count` messages or is full, or until `deadline`. The core is not
+    /// woken for each message that arrives meanwhile.
     pub async fn wait_for(&self, count: usize, deadline: Monotonic) {
         let count = count.min(self.inbox.capacity().unwrap_or(usize::MAX));
         let awaited = &self.peers[self.core.index()].awaited;

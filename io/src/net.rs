@@ -92,7 +92,7 @@ impl Reservation {
         let taken = if addr.port() == 0 { take_any(addr) } else { hold(addr) };
         let lacks_family = |error: &io::Error| error.raw_os_error() == Some(libc::EAFNOSUPPORT);
         if addr.ip() == Ipv6Addr::UNSPECIFIED && taken.as_ref().is_err_and(lacks_family) {
-            // [::] stands for all addresses, also on a kernel without IPv6.
+            // The kernel has no IPv6. `[::]` is meant as "all addresses", so use `0.0.0.0` instead.
             return Self::take((Ipv4Addr::UNSPECIFIED, addr.port()).into());
         }
 
@@ -121,8 +121,9 @@ fn hold(addr: SocketAddr) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Reserves a port that the system chooses. The kernel frees such a port when its socket stops
-/// listening, so the kernel only supplies a number, which is then reserved like any other.
+/// Reserves a port that the system chooses. A socket that was bound to port 0 loses its port when
+/// it stops listening, as it does in [`hold`]. So a temporary socket only finds a free port number,
+/// and [`hold`] then binds that number explicitly.
 fn take_any(addr: SocketAddr) -> io::Result<Socket> {
     let mut tried = 0;
     loop {

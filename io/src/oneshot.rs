@@ -32,7 +32,7 @@ fn lock<T>(shared: &Shared<T>) -> MutexGuard<'_, Slot<T>> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Creates both ends.
+/// Creates a channel for one reply, and returns its sending and its receiving end.
 pub fn oneshot<T: Send>() -> (ReplyTo<T>, PendingReply<T>) {
     let shared = Arc::new(Mutex::new(Slot::Open(None)));
     (ReplyTo { shared: Some(Arc::clone(&shared)) }, PendingReply { shared })

@@ -91,7 +91,8 @@ fn panicked(payload: &(dyn Any + Send)) -> Panicked {
     Panicked { text }
 }
 
-/// Runs work that changes nothing beyond its request.
+/// Runs `work`, and turns its panic into an error instead of aborting the process. Only for work
+/// that changes no state outside of its own request, such as a query.
 ///
 /// # Errors
 /// The work panicked; everything it held was dropped.
@@ -124,8 +125,8 @@ pub async fn abort_on_panic_future<F: Future>(mut work: Pin<&mut F>) -> F::Outpu
     poll_fn(|cx| abort_on_panic(|| work.as_mut().poll(cx))).await
 }
 
-/// Runs work whose panic must abort the process, after the caller has recorded the cause. It is
-/// reported as a fatal panic.
+/// Runs work whose panic must abort the process, but returns the panic first, so that the caller
+/// can record the cause. The log reports the panic as fatal.
 ///
 /// # Errors
 /// The work panicked. The caller must not use anything that the work may have changed, and must end

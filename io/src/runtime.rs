@@ -64,7 +64,8 @@ pub const CORES_MAX: usize = 1024;
 /// The CPUs that this process may use and that are online, ascending. Empty only if the kernel does
 /// not say.
 pub fn affinity() -> Vec<usize> {
-    // The kernel omits offline CPUs. The call fails if it supports more CPUs than the mask holds.
+    // This call omits offline CPUs. It fails if the kernel supports more CPUs than a `CpuSet`
+    // holds; `/proc` is read then.
     if let Ok(mask) = rustix::thread::sched_getaffinity(Some(rustix::process::getpid())) {
         return (0..CpuSet::MAX_CPU).filter(|cpu| mask.is_set(*cpu)).collect();
     }
@@ -231,7 +232,8 @@ where
         }
     }
 
-    // A core whose sender is dropped without a message ends.
+    // If a core could not be created, no start message was sent, and dropping the senders makes the
+    // other cores' threads exit.
     drop(starts);
 
     let cores = Cores {
@@ -295,8 +297,8 @@ impl CorePlan {
 
         // If there is no start message, another core could not be created.
         if let (Some(runtime), Ok(())) = (runtime, self.started.recv()) {
-            // The root future is polled at every turn of the event loop, so it must not do work
-            // itself.
+            // Run the body as a spawned task. As the root future it would be polled in every
+            // iteration of the event loop, even without a wakeup.
             block_on(&runtime, async { spawn_join(body(self.core)).await });
         }
     }
@@ -351,8 +353,9 @@ fn build(
     Ok(runtime)
 }
 
-/// Calls `build`, and retries for about a second while it fails with ENOMEM. The kernel frees the
-/// locked memory of dropped rings, such as the probe's, with a short delay.
+/// Calls `build`, and retries for about a second while it fails with ENOMEM. An io_uring needs
+/// locked memory, which the kernel frees only shortly after an earlier ring was dropped, such as
+/// the one that tested at startup whether io_uring works.
 fn retry_out_of_memory<T>(mut build: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     for _ in 0..50 {
         match build() {
@@ -418,7 +421,8 @@ pub(crate) fn watch_panics() {
             if core.is_some() || log::is_started() {
                 report_panic(core, info);
             }
-            // The standard hook writes to standard error itself, which may block.
+            // Skip the standard hook once the log thread runs: the hook writes to standard error
+            // directly, which may block.
             if !log::is_started() {
                 before(info);
             }

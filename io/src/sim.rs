@@ -140,7 +140,7 @@ thread_local! {
     static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// The world of this thread, if it is in one.
+/// The simulation that this thread is running; `None` outside of a simulation.
 pub(crate) fn current() -> Option<Rc<World>> {
     WORLD.try_with(|world| world.try_borrow().ok()?.clone()).ok().flatten()
 }
@@ -471,8 +471,8 @@ impl Drop for Timer {
     }
 }
 
-/// Records the text of a panic on a simulated core instead of printing it, since it is part of the
-/// run.
+/// Installs a panic hook that records the text of a panic on a simulated core instead of printing
+/// it. Such a panic is an event of the simulation: it ends one simulated node, not the test.
 fn quiet_panics() {
     static HOOKED: Once = Once::new();
     HOOKED.call_once(|| {

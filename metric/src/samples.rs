@@ -376,7 +376,7 @@ impl<'a> SampleRange<'a> {
     }
 
     /// The longest prefix of the range with at most `most` native histograms. This bounds the work
-    /// on a range, since one histogram takes as long to process as many floats.
+    /// on a range, since processing a histogram costs far more than processing a float.
     #[must_use]
     pub fn with_histograms(self, most: usize) -> Self {
         let mut histograms =

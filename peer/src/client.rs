@@ -95,8 +95,9 @@ impl Handshake<'_> {
         let mut unfinished = EndOnDrop { connection: &connection, is_finished: false };
         let hello = Hello {
             me: self.me.clone(),
-            // Offer version 1 too, although it is not supported. An outdated server then responds,
-            // and can be rejected with an error that has the upgrade steps.
+            // Offer protocol version 1 too, although this node does not support it. An outdated
+            // server then completes the handshake, so that this node can recognize it and fail with
+            // an error that explains how to upgrade.
             versions: 1..=*VERSIONS.end(),
             wanted: self.wanted,
             response_bytes_max: self.options.response_bytes_max as u64,

@@ -44,7 +44,8 @@ pub(crate) enum EndReason {
 }
 
 impl EndReason {
-    /// Whether the reason is sent to the other end, which cannot know it.
+    /// Whether this reason for ending a connection is sent to the peer. That is so for the reasons
+    /// that the peer cannot observe by itself.
     fn is_sent(&self) -> bool {
         matches!(self, Self::Broken(_) | Self::Stopped(_))
     }
@@ -66,7 +67,8 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Begins to write what is sent, and to watch over the connection.
+    /// Wraps `stream` and spawns two tasks: one writes the queued messages, and the other sends
+    /// pings and ends the connection if the peer stays silent.
     pub(crate) fn start(stream: TcpStream, options: &Options) -> Rc<Self> {
         let _ = stream.set_nodelay(true);
         let now = time::now();
@@ -86,7 +88,7 @@ impl Connection {
         connection
     }
 
-    /// Frames have `version` from now on.
+    /// Sets the protocol version of outgoing frames to the one that the handshake has negotiated.
     pub(crate) fn agree(&self, version: u8) {
         self.outgoing.borrow_mut().agree(version);
     }
@@ -99,7 +101,8 @@ impl Connection {
         }
     }
 
-    /// Takes back what was not sent of a message.
+    /// Removes the unsent part of a message from the send queue. Returns whether that was all of
+    /// the message, a part, or nothing.
     pub(crate) fn withdraw(&self, kind: Kind, number: u64) -> Withdrawn {
         self.outgoing.borrow_mut().withdraw(kind, number)
     }
@@ -109,12 +112,12 @@ impl Connection {
         self.outgoing.borrow().bytes()
     }
 
-    /// Bytes of what waits to be sent, and of what has come and is not whole.
+    /// The bytes in memory: messages that wait to be sent, and partly received messages.
     pub(crate) fn held_bytes(&self) -> usize {
         self.waiting_bytes() + self.held.get()
     }
 
-    /// Why it has ended.
+    /// Why the connection has ended; `None` while it is open.
     pub(crate) fn reason(&self) -> Option<EndReason> {
         self.end.borrow().clone()
     }
@@ -124,8 +127,8 @@ impl Connection {
         self.open.closed().await;
     }
 
-    /// Ends the connection. Only the first reason counts. The other end is sent a reason that it
-    /// cannot know by itself.
+    /// Ends the connection; later calls have no effect. If the peer cannot observe the reason by
+    /// itself, it is sent the reason in a last message. Otherwise the socket is closed at once.
     pub(crate) fn end(&self, why: EndReason) {
         if self.open.is_closed() {
             return;
@@ -184,7 +187,8 @@ impl Connection {
     ) -> EndReason {
         loop {
             let taken = match self.message(&mut incoming).await {
-                // Until the other end has read the reason, what it sends is of no use.
+                // This side has ended the connection, but the peer keeps sending until it reads the
+                // goodbye message. Discard those messages.
                 Ok(_) if self.open.is_closed() => Ok(()),
                 Ok(message) => take(message).map_err(EndReason::Broken),
                 Err(end) => {
@@ -208,7 +212,8 @@ impl Connection {
 
             if buffer.is_empty() {
                 if self.open.is_closed() {
-                    // The reader closes the connection when the other end has.
+                    // Shut down only the sending direction. The reading task closes the connection
+                    // once the peer has closed its side.
                     let _ = self.stream.shutdown();
                     return;
                 }
@@ -236,7 +241,8 @@ impl Connection {
         while let Either::Right(()) = race(self.open.closed(), time::tick(check_every)).await {
             let now = time::now();
             if now.since(looked) > check_every * 2 {
-                // This core was busy or asleep. What came in the meantime was not read.
+                // This check is late, so the core was busy or suspended, and may not have read what
+                // the peer has sent. Do not count that time as the peer's silence.
                 self.heard.set(now);
             }
 
@@ -246,9 +252,11 @@ impl Connection {
                 return self.end(EndReason::Silent(silence));
             }
 
-            // A ping during the handshake could arrive after it, in the wrong version.
+            // Send no ping until the protocol version is negotiated: it could arrive after the
+            // handshake, encoded in the wrong version.
             let is_idle = self.outgoing.borrow().is_agreed() && self.outgoing.borrow().is_empty();
-            // Requests that are sent at every look make pings unnecessary.
+            // Ping only after 1.5 check intervals without sending, so that a connection that
+            // carries one request per interval needs no pings.
             if is_idle && now.since(self.last_sent.get()) >= check_every * 3 / 2 {
                 self.send(Message::about(0, Kind::PING, Vec::new()));
             }
@@ -261,7 +269,8 @@ impl Connection {
     }
 }
 
-/// The other end's reason, made safe to show.
+/// The text with which the peer explains a rejection or a goodbye, truncated and without control
+/// characters, so that it is safe to log.
 pub(crate) fn reason_of(body: &[u8]) -> String {
     let text = String::from_utf8_lossy(&body[..body.len().min(REASON_BYTES_MAX)]);
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()

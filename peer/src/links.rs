@@ -42,13 +42,14 @@ pub struct To<'a> {
 }
 
 impl<'a> To<'a> {
-    /// The node as a whole.
+    /// Addresses a request to `node`, for any of its cores to handle.
     #[must_use]
     pub fn node(node: &'a str) -> Self {
         Self { node, core: None, incarnation: None, lane: 0 }
     }
 
-    /// A core of the node, as long as the node runs in this incarnation.
+    /// Addresses a request to one core of `node`. `incarnation` identifies one run of the node's
+    /// process; the request fails if the node has restarted since.
     #[must_use]
     pub fn core(node: &'a str, core: u16, incarnation: u64) -> Self {
         Self { node, core: Some(core), incarnation: Some(incarnation), lane: 0 }
@@ -139,7 +140,7 @@ impl Link {
         }
     }
 
-    /// Waits while it is being connected.
+    /// Waits until the current attempt to connect has ended. Returns the link, or why it is down.
     async fn connection_attempted(&self) -> Result<Rc<ClientLink>, Arc<str>> {
         loop {
             let changed = self.changed.notified();
@@ -250,7 +251,8 @@ impl Links {
         }
     }
 
-    /// Waits until the next main link is established.
+    /// Waits until this core next connects or reconnects to any node. Additional links to specific
+    /// cores of a node do not count.
     pub async fn connected(&self) {
         self.shared.connected.notified().await;
     }
@@ -278,7 +280,8 @@ impl Links {
         }
     }
 
-    /// What the links have done, and what they hold.
+    /// The counters of all links, with the current numbers of open links, requests in progress and
+    /// buffered bytes.
     #[must_use]
     pub fn counts(&self) -> LinkCounts {
         let mut counts = self.shared.counts.get();
@@ -395,7 +398,8 @@ impl Node {
         link.connection_attempted().await.map_err(|why| self.down(&link, why))
     }
 
-    /// Keeps the main link up.
+    /// Maintains the main link to the node, which carries the requests that any of its cores may
+    /// handle. Reconnects with backoff until the node is removed.
     async fn keep(self: Rc<Self>) {
         let options = self.shared.options;
         let mut backoff = Backoff::new(options.retry_min, options.retry_max);

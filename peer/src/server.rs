@@ -249,7 +249,8 @@ impl ServerLink {
         let Options { requests_max, window_bytes, request_bytes_max, .. } = *self.options;
         let total = self.bytes.get() + bytes;
 
-        // A body that is longer than the window is alone in its lane.
+        // `window_bytes` limits the request bytes in progress in each lane (class of requests). A
+        // single larger request is allowed too, if it is the only one in its lane.
         if self.has_lanes {
             count <= LANES * requests_max as usize
                 && total <= LANES * window_bytes.max(request_bytes_max)
@@ -265,8 +266,9 @@ impl ServerLink {
             || self.connection.reason().is_some()
     }
 
-    /// The gate that closes when a request is canceled; `None` if it has ended. Each request has
-    /// its own, so that a cancellation wakes no other.
+    /// A gate that closes when the request `number` is canceled; `None` if the request has ended.
+    /// Each request has its own gate, so that a cancellation does not wake the handlers of other
+    /// requests.
     fn cancellation(&self, number: u64) -> Option<Gate> {
         let mut open = self.open.borrow_mut();
         Some(open.get_mut(&number)?.canceled.get_or_insert_default().clone())
@@ -297,7 +299,7 @@ impl ServerLink {
         let waiting = self.connection.waiting_bytes();
 
         match how {
-            // The client no longer needs a reason.
+            // The client has canceled the request, so the rejection needs no text.
             _ if is_canceled => self.reject(number, ""),
             Outcome::Rejection { code, text } => {
                 self.connection.send(Message::rejection(number, code, &text))

@@ -107,7 +107,8 @@ pub(crate) fn wait_until_quiet(pids: &[u32]) -> Result<(), String> {
     let mut busy = begun;
     let mut used_s = read()?;
 
-    // Waits no longer than the CPU time used so far: a short load leaves little work behind.
+    // The processes must be idle for `QUIET_FOR`, or only for as long as the CPU time that the
+    // busiest has used, if that is less: a short load leaves little background work.
     let most_s = used_s.iter().copied().fold(0.0, f64::max);
     let quiet_for = QUIET_FOR.min(Duration::from_secs_f64(most_s));
     while busy.elapsed() < quiet_for && begun.elapsed() < BUSY_MAX {

@@ -93,8 +93,8 @@ pub(crate) fn run(options: &Options) -> Result<(), String> {
         let chunk = Chunk::new(&model, first..options.series.min(first + options.batch));
         lanes[at % options.connections].push(chunk);
     }
-    // Each round of writes, with one sample of every series, begins just after a whole second. So a
-    // query's range covers whole rounds.
+    // Each round of writes, with one sample of every series, begins 1 ms after a whole second. So
+    // the range of a query, which ends at a whole second, never contains only a part of a round.
     model.start_ms = sum(&scrape(&metrics, "")?, "m3ring_clock_seconds")? as i64 * 1000 + 1;
     let begun = Instant::now();
     let newest_ms = AtomicI64::new(model.start_ms);

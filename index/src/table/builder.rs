@@ -140,7 +140,7 @@ impl Name {
         })
     }
 
-    /// The numbers of the name's values in text order.
+    /// The numbers that identify this label name's values, sorted by the text of the values.
     fn sorted(&self) -> Vec<u32> {
         let mut numbers: Vec<u32> = (1..).take(self.ends.len()).collect();
         numbers.sort_unstable_by(|&a, &b| self.value(a).cmp(self.value(b)));
@@ -194,8 +194,9 @@ impl TableBuilder {
             }
         }
 
-        // A reader relies on the rows of a group (consecutive series of one metric) being different
-        // (see `layout`).
+        // Consecutive series of one metric are stored as a group. A row that equals the previous
+        // one begins a new group, since the reader (`layout`) rejects a group of equal rows as
+        // corrupt.
         let must_close =
             metric != self.open_metric || self.row == self.row_before || self.is_sparse_with_row();
         if self.open.rows > 0 && must_close {
@@ -256,7 +257,7 @@ impl TableBuilder {
         canonical.clone_into(&mut self.last_bytes);
     }
 
-    /// The number of the name `text`.
+    /// The number that identifies the label name `text`. A new name gets the next number.
     fn name(&mut self, text: &[u8]) -> u32 {
         if let Some(id) = self.name_numbers.get(text) {
             return *id;

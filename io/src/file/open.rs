@@ -95,8 +95,8 @@ impl File {
         }
     }
 
-    /// The operating system's file. Operations on a simulated file have returned before this is
-    /// called.
+    /// The operating system's file. Never called for a simulated file: every operation handles that
+    /// case first and returns early.
     fn real(&self) -> &compio::fs::File {
         match &self.backend {
             Backend::Real(inner) => inner,
@@ -155,7 +155,8 @@ impl File {
     }
 
     /// Appends `len` bytes from `offset` to `buf` if the page cache has them all, and returns
-    /// whether it did. This never waits, and saves a turn of the event loop.
+    /// whether it did. This never waits for the disk, and unlike an asynchronous read needs no
+    /// further iteration of the event loop.
     pub(super) fn read_cached(&self, buf: &mut Vec<u8>, len: usize, offset: u64) -> bool {
         in_world!(self, _sim => false);
         let begin = buf.len();

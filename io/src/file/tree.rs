@@ -136,8 +136,9 @@ pub async fn replace_file(path: impl AsRef<Path>, bytes: Vec<u8>) -> Result<(), 
 
 async fn write_whole(path: &Path, bytes: Vec<u8>) -> io::Result<()> {
     let file = match File::create_new(path).await {
-        // Remove a leftover temporary file instead of overwriting it. If a power cut has undone its
-        // rename, a snapshot may have a hard link to it, and snapshots must not change.
+        // Remove a leftover temporary file instead of overwriting it. It may have been renamed to
+        // its final name, hard-linked by a snapshot, and then have got its temporary name back in a
+        // power cut. Overwriting it would then change the snapshot.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             remove(path).await?;
             File::create_new(path).await?

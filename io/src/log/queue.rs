@@ -74,7 +74,7 @@ impl Queue {
         self.keep_last(self.bytes_max, now);
     }
 
-    /// Drops the oldest lines until `bytes` are left, but never the last line.
+    /// Drops the oldest lines until at most `bytes` are left, but never the newest line.
     pub(crate) fn keep_last(&mut self, bytes: usize, now: Monotonic) {
         while self.bytes > bytes && self.lines.len() > 1 {
             self.pop();

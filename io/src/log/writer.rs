@@ -160,7 +160,8 @@ impl<W: Write> Output<W> {
                     bytes = rest;
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                // Any process that shares the pipe can make it non-blocking.
+                // The output can be non-blocking, since any process that shares the pipe can set
+                // that flag. So wait and retry.
                 Err(error) if error.kind() == ErrorKind::WouldBlock => blocking::sleep(POLL_EVERY),
                 Err(error) => return Err(error),
             }

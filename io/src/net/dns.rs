@@ -113,8 +113,9 @@ pub fn listen_address(host_port: &str) -> io::Result<SocketAddr> {
 pub(super) async fn has_lost(name: &str, ip: IpAddr, is_needed: impl Fn() -> bool) -> bool {
     while is_needed() {
         let outcome = Lookup::join(name, Query::Addresses).outcome().await;
-        // A failed lookup keeps the cached addresses. So a missing `ip` is really gone, even if the
-        // lookup for the other address family has failed.
+        // The outcome of a failed lookup still contains the cached addresses of the family (IPv4 or
+        // IPv6) that failed. So if `ip` is missing, the lookup for its own family has succeeded,
+        // and `ip` is really gone.
         let is_lost = !outcome.records.contains(&Record::Address(ip));
         if is_lost || outcome.failure.is_none() {
             return is_lost;

@@ -200,9 +200,9 @@ impl Drop for Shared {
     fn drop(&mut self) {
         self.close_tls();
         if self.abandoned.get() {
-            // Closing would not end the connection, because the kernel keeps the socket open for
-            // the abandoned operation. Shutting it down does. If it is down already, this does
-            // nothing.
+            // A read or write was dropped before it finished, and the kernel keeps the socket open
+            // for it. So closing the descriptor would not end the connection, but a shutdown does.
+            // A second shutdown is harmless.
             self.end();
         }
     }
@@ -247,7 +247,8 @@ impl Shared {
         SockRef::from(self.real())
     }
 
-    /// The socket. Operations on a simulated connection have returned before this is called.
+    /// The operating system's socket. Never called for a simulated connection: every operation
+    /// handles that case first and returns early.
     fn real(&self) -> &compio::net::TcpStream {
         match &self.backend {
             StreamBackend::Real(inner) => inner,

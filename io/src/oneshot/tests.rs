@@ -53,7 +53,8 @@ fn a_reply_is_taken_once() {
 
 #[test]
 fn only_the_last_of_several_replies_wakes_the_task() {
-    // The root future is polled at every turn, so the polls of a task are counted.
+    // This runs as a spawned task, so that its polls count its wakeups. The runtime's root future
+    // would be polled in every iteration of the event loop.
     let count = async || {
         let (mut senders, replies): (Vec<_>, Vec<_>) = (0..4).map(|_| oneshot()).unzip();
         senders.remove(0).send(0);

@@ -297,7 +297,8 @@ impl Disk {
         inode.changes.push(Change::Len(len));
     }
 
-    /// The mark for a sync that begins now: it covers all changes of the file so far.
+    /// The number of changes to the file so far. A sync takes this mark when it begins, and makes
+    /// only those changes durable.
     pub(super) fn mark(&self, inode: u64) -> Mark {
         Mark(self.inodes.get(&inode).map_or(0, |i| i.settled + i.changes.len() as u64))
     }
@@ -341,8 +342,8 @@ impl Disk {
         Some(self.locks_next)
     }
 
-    /// Releases a lock. The process that had it may have ended, and another one may have locked the
-    /// directory since.
+    /// Releases the lock on a directory, but only if it is still the lock `number`. The process
+    /// that had that lock may have ended, and another one may have locked the directory since.
     pub(super) fn unlock(&mut self, path: &Path, number: u64) {
         if self.locks.get(path) == Some(&number) {
             self.locks.remove(path);

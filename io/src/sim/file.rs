@@ -76,8 +76,9 @@ impl SimFile {
         Ok(count)
     }
 
-    /// Writes at most all of `bytes` at `offset`; sometimes fewer, and in two pieces between which
-    /// a crash may happen. A direct write is durable.
+    /// Simulates a write of `bytes` at the offset `at`, and returns how many were written, which
+    /// may be fewer. They are written in two steps, so that a crash can happen in between. With
+    /// `O_DIRECT` the write is also synced.
     pub(crate) async fn write(&self, bytes: &[u8], at: u64) -> io::Result<usize> {
         if !self.is_direct {
             return self.write_part(bytes, at, self.world.portion(bytes.len())).await;

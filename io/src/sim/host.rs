@@ -248,7 +248,7 @@ impl Host {
         self.injected.get()
     }
 
-    /// What the monotonic clock shows at `now` of the world.
+    /// What this host's monotonic clock shows when the simulation's true time is `now`.
     pub(super) fn monotonic(&self, now: u64) -> u64 {
         let all = self.suspensions.borrow();
         let suspended: u64 = all.iter().map(|one| now.clamp(one.start, one.end) - one.start).sum();
@@ -261,7 +261,7 @@ impl Host {
         u64::try_from(i128::from(now) + more).unwrap_or(u64::MAX)
     }
 
-    /// The first time of the world at which the monotonic clock shows `shown`.
+    /// The earliest true time of the simulation at which this host's monotonic clock shows `shown`.
     pub(super) fn world_time(&self, shown: u64) -> u64 {
         let delay = |when: u64, one: &Range<u64>| match when > one.start {
             true => when.saturating_add(one.end - one.start),
@@ -285,7 +285,7 @@ impl Host {
         when
     }
 
-    /// What the wall clock shows at `now` of the world.
+    /// What this host's wall clock shows when the simulation's true time is `now`.
     pub(super) fn wall_ns(&self, now: u64) -> i64 {
         let shown = super::EPOCH_NS.saturating_add_unsigned(self.with_drift(now));
         shown.saturating_add(self.ahead_ns.get())

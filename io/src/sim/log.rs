@@ -72,7 +72,8 @@ impl World {
         self.here().log.queue.borrow().status(self.log_time())
     }
 
-    /// A blocking write: the core of the current task waits for the reader.
+    /// Simulates a blocking write to standard error: while that is stalled, the current core is
+    /// blocked.
     pub(crate) fn write_stderr(&self, text: &str) {
         let host = self.here();
         let stalled_ns = host.log.stalled_until.get().saturating_sub(self.now());

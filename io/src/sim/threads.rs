@@ -35,7 +35,8 @@ impl Threads {
         }
     }
 
-    /// Notes that the current blocking call reads `path`.
+    /// Called when a blocking call reads `path`. If the test has made reads of that path hang,
+    /// records the path, so that the call does not return until they work again.
     pub(super) fn note_read(&self, path: &Path) {
         if self.hangs.get()(path) {
             self.blocked_on.replace(Some(path.to_owned()));

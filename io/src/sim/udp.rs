@@ -94,7 +94,8 @@ impl SimUdpSocket {
         let there = net.datagrams.get(&(host, to)).filter(|there| !there.is_empty() && !is_lost);
         let Some(there) = there else { return Ok(datagram.len()) };
 
-        // As Linux does it: one sender always reaches the same socket of a group.
+        // Several sockets may share the address (SO_REUSEPORT). As on Linux, one sender always
+        // reaches the same one of them.
         let (_, inbox) = &there[usize::from(addr.port()) % there.len()];
         let mut inbox = inbox.borrow_mut();
         if inbox.bytes + datagram.len() <= WAITING_BYTES_MAX {

@@ -152,8 +152,8 @@ fn lines(text: &str) -> impl Iterator<Item = impl Iterator<Item = &str>> {
 }
 
 /// The sources of the `hosts:` line of `nsswitch.conf`, in order. If the line names modules that
-/// only the C library can use, [`Source::System`] comes last, since the C library then asks all the
-/// other sources again.
+/// only the C library can use, such as mDNS, the C library's resolver ([`Source::System`]) is
+/// added. It comes last, since it also repeats the lookups in the hosts file and in DNS.
 pub(super) fn parse_sources(nsswitch: &str, can_load_modules: bool) -> Vec<Source> {
     let line = nsswitch.lines().find_map(|line| line.trim_start().strip_prefix("hosts:"));
     let names = lines(line.unwrap_or("files dns")).flatten();
@@ -202,7 +202,8 @@ pub(super) fn parse_address(text: &str, port: u16) -> Option<SocketAddr> {
     };
 
     let address = address.parse().ok()?;
-    // Ask through a socket: `/sys` may show the interfaces of another network namespace.
+    // Get the interface's index from a socket instead of from `/sys`, which may show the interfaces
+    // of another network namespace.
     let index_of_interface = || {
         let socket =
             socket2::Socket::new(socket2::Domain::IPV6, socket2::Type::DGRAM, None).ok()?;
@@ -266,7 +267,8 @@ impl ResolvConf {
         }
     }
 
-    /// The servers for the next lookup.
+    /// The name servers in the order in which the next lookup tries them. With `options rotate`,
+    /// each call begins with the next server.
     pub(super) fn servers_in_order(&self) -> Vec<SocketAddr> {
         let lookups = self.rotation.as_ref().map_or(0, |of| of.fetch_add(1, Ordering::Relaxed));
         let mut servers = self.servers.clone();

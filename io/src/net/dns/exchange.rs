@@ -60,7 +60,8 @@ pub(super) async fn ask(
     }
 
     match request.decode(&response) {
-        // Some forwarders truncate a response without setting the flag, so retry by TCP.
+        // Some DNS forwarders truncate a UDP response without setting the truncation flag (TC), so
+        // that it fails to parse. Retry by TCP.
         Err(invalid @ LookupError::InvalidResponse { .. }) if !transport.requires_tcp => {
             let again = request.send(Transport { requires_tcp: true, ..transport }).await;
             request.decode(&again.map_err(|_| invalid)?)
@@ -162,8 +163,8 @@ impl Request<'_> {
         let server = self.server;
         let packet = Packet::parse(response)
             .map_err(|why| LookupError::InvalidResponse { server, why: why.to_string() })?;
-        // Prefer the header's code: the parser builds the extended code from other bits than RFC
-        // 6891 specifies.
+        // Prefer the response code in the header. `packet.rcode()` adds the extended code of EDNS,
+        // which the parser takes from other bits than RFC 6891 specifies.
         match header_buffer::rcode(response).unwrap_or(packet.rcode()) {
             RCODE::NoError => {}
             RCODE::NameError => return Ok(Response::NoSuchName),

@@ -258,8 +258,8 @@ pub struct FailingName {
 
 impl Entry {
     fn failure(&self, query: Query, now: Monotonic) -> Option<LookupError> {
-        // Only names of recent connections are reported. Service discovery reports its own
-        // failures.
+        // Report a failure only for an address lookup that a connection has needed recently. Other
+        // lookups are those of service discovery, which reports its failures itself.
         let is_used = self.used_at.is_some_and(|at| now.since(at) < REPORTED_FOR);
         if query != Query::Addresses || !is_used {
             return None;

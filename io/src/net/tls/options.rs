@@ -167,8 +167,8 @@ impl Options {
         let curves =
             choose("curve_preferences", &self.curve_preferences, &all.kx_groups, curve_name)?;
 
-        // With P-384 in the list, rustls prefers it to all others. That costs the client one more
-        // round trip, and both sides ten times the work.
+        // Leave P-384 out of the default curves, since rustls would prefer it to all others. That
+        // would cost the client one more round trip, and both sides ten times the work.
         let mut usual = all.kx_groups;
         usual.retain(|curve| curve.name() != NamedGroup::secp384r1);
         let kx_groups = if curves.is_empty() { usual } else { curves };

@@ -242,7 +242,7 @@ impl Session {
         self.failure.clone().map_or(Ok(()), |error| Err(broken(error)))
     }
 
-    /// Moves plain bytes that were kept to `buf`.
+    /// Moves decrypted bytes that an earlier read had no room for into the spare capacity of `buf`.
     fn deliver(&mut self, buf: &mut Vec<u8>) {
         let kept = &self.plain[self.read..];
         let count = kept.len().min(buf.capacity() - buf.len());
@@ -394,7 +394,8 @@ impl Session {
     fn encrypt(&mut self, content: Content<'_>, room: &mut [u8]) -> io::Result<usize> {
         self.check()?;
 
-        // rustls must get the incomplete input here too: it keeps offsets into those bytes.
+        // Even to encrypt, rustls must be passed the received bytes that it has not consumed yet,
+        // because it keeps offsets into them.
         let mut incoming = std::mem::take(&mut self.incoming);
         let mut used = 0;
 

@@ -240,8 +240,8 @@ mod tests {
         Ledger { acknowledged_s: times_s.iter().map(|s| (*s, *s)).collect(), retention_s: 600 }
     }
 
-    /// A read result that has, for each pair `(from, at)`, the values written for `from` at the
-    /// timestamp `at`.
+    /// Builds a query result for a test. For each pair `(from, at)`, it has samples at the time
+    /// `at`, with the values that a sender writes at the time `from`.
     fn found(pairs: &[(i64, i64)]) -> Found {
         let moved = |&(from_s, time_s): &(i64, i64)| {
             Key::all_at(from_s).map(move |key| (Key { time_s, ..key }, key.value()))

@@ -67,7 +67,8 @@ fn check_series(
         return Err("no series".to_owned());
     }
 
-    // The last sample before a gap is up to one interval older than the restart.
+    // A gap is allowed around the rolling restart, unless an exact value is expected. `time_s` is
+    // the last sample before the gap, which may be one interval before the restart begins.
     let is_excused = |time_s: f64| {
         expected.value.is_none()
             && cluster.is_near_restart(time_s + expected.interval_s, PROBLEMS_SETTLE_S)
