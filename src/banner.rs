@@ -41,7 +41,8 @@ fn access(settings: &Settings, api: SocketAddr) -> String {
     }
 }
 
-/// The configured retention. The banner is printed before the namespaces are loaded.
+/// Describes the default retention from the configuration. The actual retention of each namespace
+/// is unknown here, since the banner is printed before the namespaces are loaded.
 fn retention(configured: Duration) -> String {
     let ms = i64::try_from(configured.as_millis()).unwrap_or(i64::MAX);
     let span =

@@ -168,7 +168,7 @@ mod tests {
             (&["data/", "meta/", "wal/"], "InfluxDB"),
             (&["LOCK", "a.txt", "b", "c", "d"], "\"a.txt\", \"b\", \"c\" and 1 more"),
             (&["m3ring_data/kv/store.kv", "src/main.rs"], "m3ring_data"),
-            // Cassandra has a directory of this name, too.
+            // Cassandra also has a `commitlog` directory, which must not be mistaken for a node's.
             (&["commitlog/CommitLog-7-1.log", "saved_caches/"], "\"saved_caches\""),
         ] {
             let error = error_for(files).unwrap_or_else(|| panic!("{files:?} are taken"));

@@ -16,7 +16,7 @@ const SPLIT_HUGE_PAGES: c_long = 1;
 
 fn main() -> std::process::ExitCode {
     mimalloc::option_set(mi_option_purge_delay, PURGE_DELAY_MS);
-    // `MIMALLOC_ALLOW_THP=0` turns huge pages off.
+    // Configure huge pages only if the user has not turned them off with `MIMALLOC_ALLOW_THP=0`.
     if mimalloc::option_is_enabled(mi_option_allow_thp) {
         mimalloc::option_set(mi_option_allow_thp, SPLIT_HUGE_PAGES);
     }

@@ -30,7 +30,8 @@ pub async fn find(dir: &Path, catalog: &Catalog) -> io::Result<Vec<MissingData>>
         return Ok(found);
     }
 
-    // A running node may have compacted files between the listings of two directories.
+    // A running node may have compacted files between the listings of two directories, which makes
+    // them look missing. So search again, and report only what is missing both times.
     let again = missing::find(dir, &ids, is_kept).await?;
     Ok(found.into_iter().filter(|missing| again.contains(missing)).collect())
 }
@@ -63,7 +64,8 @@ pub fn describe(missing: &[MissingData], catalog: &Catalog) -> Vec<String> {
     files.chain(texts).collect()
 }
 
-/// Has each missing block file count as a corrupt one.
+/// Marks each missing block file on disk as if it were corrupt, so that responses which lack its
+/// samples carry a warning.
 pub async fn mark(dir: &Path, missing: &[MissingData]) -> io::Result<()> {
     for one in missing {
         let MissingData::File(id, name) = one else { continue };
@@ -80,8 +82,11 @@ pub fn includes_log(missing: &[MissingData]) -> bool {
     missing.iter().any(|one| matches!(one, MissingData::Log { .. }))
 }
 
-/// If commit logs are gone, records that, so that a prune keeps the last backup that has them. Must
-/// run before the cores write new registers.
+/// If commit logs are missing, records that in the data directory, so that pruning keeps the last
+/// backup that has them.
+///
+/// Must run before the cores write their new lists of expected files (registers), after which the
+/// loss can no longer be detected.
 pub async fn mark_lost_log(dir: &Path, missing: &[MissingData]) -> io::Result<()> {
     // A directory without an id is new, or has no backups.
     if !file::exists(dir.join(ID_FILE)).await? {

@@ -27,7 +27,7 @@ const PROMETHEUS_METRICS: [&str; 5] = [
 ];
 
 /// The warnings about files, keys and flags that were given but have no effect, or not the expected
-/// one. Blocks.
+/// one. Does blocking I/O.
 #[must_use]
 pub fn about_unused(config: &Config) -> Vec<String> {
     let rule_files = config.ruler.files();
@@ -67,7 +67,8 @@ fn about_default_port(config: &Config) -> Option<String> {
     })
 }
 
-/// A warning if rules watch the Prometheus that the node replaces. Blocks.
+/// A warning if a rule file uses the metrics that Prometheus exports about itself, since the node
+/// that replaces Prometheus does not have them. Does blocking I/O.
 fn about_rules_on_prometheus(config: &Config) -> Option<String> {
     if !config.prometheus.has_file {
         return None;
@@ -85,7 +86,7 @@ fn about_rules_on_prometheus(config: &Config) -> Option<String> {
 }
 
 /// If no configuration file was given but `prometheus.yml` exists, which Prometheus would read by
-/// default: a text that names the file and says how to load it. Blocks.
+/// default: a text that names the file and says how to load it. Does blocking I/O.
 #[must_use]
 pub fn unread_file(config: &Config) -> Option<String> {
     (config.files.is_empty() && Path::new(PROMETHEUS_FILE).exists()).then(|| {

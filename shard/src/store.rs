@@ -245,7 +245,8 @@ impl CoreStore {
         for store in self.namespaces.values_mut() {
             let held_ns = if is_held { store.extent().free_before() } else { i64::MAX };
             let limit_ns = store.kept_from(now_ns).min(held_ns);
-            // In one step, so that no file goes before its samples have left memory.
+            // Expire memory and files without an await in between, so that no file is unlisted
+            // before its samples have left memory.
             bytes += store.expire(limit_ns);
             expired.extend(store.volumes_mut().expire(limit_ns));
         }

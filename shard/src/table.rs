@@ -216,8 +216,8 @@ impl SeriesTable {
         self.labels.label_bytes()
     }
 
-    /// A sample of at most [`SERIES_COUNTED_MAX`] series, so that an estimate does not hold up
-    /// writes.
+    /// The numbers of at most [`SERIES_COUNTED_MAX`] series, picked from the whole table. Estimates
+    /// use only these, since a scan of all series would hold up writes.
     fn some_series(&self) -> impl ExactSizeIterator<Item = u32> {
         let all = u64::from(self.end - self.first);
         let steps = 0..all.min(SERIES_COUNTED_MAX) as u32;

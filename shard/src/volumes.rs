@@ -103,8 +103,10 @@ impl VolumeList {
         Self { omitted: Some(Rc::new((name, rows))), ..self }
     }
 
-    /// Whether [`Self::deleted`] is certainly empty for the file `volume`. Only then may a search
-    /// copy its matching series out of the file, which renumbers its rows.
+    /// Whether the file `volume` certainly has no samples that reads must skip ([`Self::deleted`]).
+    ///
+    /// Only then may a search read a copy of its matching series instead of the file. The copy
+    /// renumbers the rows, and deleted samples are identified by row.
     #[must_use]
     pub fn hides_nothing_of(&self, volume: &VolumeFile) -> bool {
         !volume.name.is_stub()
@@ -262,8 +264,8 @@ impl Volumes {
         self.receipts.get(&block).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether anything was received from the node that `source` identifies, during one run of that
-    /// node.
+    /// Whether this namespace has a record of any files received from `source`, which identifies
+    /// one run of another node.
     #[must_use]
     pub fn has_receipts_of(&self, source: u64) -> bool {
         self.receipts.values().flatten().any(|receipt| receipt.source == source)
@@ -306,7 +308,8 @@ impl Volumes {
     /// Uses these tombstones from now on.
     pub fn set_tombstones(&mut self, tombstones: Rc<Tombstones>) {
         // A tombstone without a stamp (the time of a cluster-wide deletion) deletes only on this
-        // node, which may then lack samples that it has received.
+        // node. So forget which files were received from other nodes: this node may no longer have
+        // their samples.
         if tombstones.each().iter().any(|one| one.stamp_ms == 0) {
             self.receipts.clear();
         }
@@ -314,7 +317,8 @@ impl Volumes {
         self.unaware.push(self.visible.hidden.end());
     }
 
-    /// The running queries that began before the current tombstones.
+    /// Futures that resolve when the queries have ended that began before the current tombstones
+    /// were set, and that may therefore still read deleted samples.
     pub fn unaware_queries(&mut self) -> Vec<Drained> {
         self.unaware.retain(|queries| !queries.is_over());
         self.unaware.clone()
@@ -405,7 +409,8 @@ impl Volumes {
         corrupt
     }
 
-    /// Adds files whose samples are still in memory.
+    /// Adds the files of a flush. Queries still read their samples from memory, and see the files
+    /// only after [`Self::show_written`].
     pub fn written(&mut self, files: Vec<FinishedFile>) {
         debug_assert!(self.recent.is_empty(), "the files of the flush before are published");
         self.recent = files.into_iter().map(|name| self.file(name)).collect();
@@ -615,7 +620,8 @@ pub async fn remove_deleted(
             let name = &entry.name;
             let parsed = BlockName::parse(name).or_else(|| BlockName::parse_unfinished(name));
 
-            // A temporary file has a suffix after its final name.
+            // Compare only prefixes, to also match the temporary files that add a suffix to these
+            // names.
             if parsed.or_else(|| BlockName::parse_corrupt(name)).is_some()
                 || name.starts_with(tombstones::FILE_NAME)
                 || name.starts_with(NAMESPACE_FILE)

@@ -185,7 +185,8 @@ fn take(config: &Config, to: &str) -> Result<(BackupReport, Vec<String>), Box<dy
         inspect::MissingFiles::default()
     });
     // The check above cannot notice that all of `commitlog/` is missing, since the list of expected
-    // files is in there too. A directory with a KV has been used by a node, and must have a log.
+    // files is in there too. A directory with a key-value store has been used by a node, and so
+    // must have a commit log.
     let has = |name: &str| helper::metadata(&dir.join(name)).is_ok();
     if has("kv/store.kv") && !has("commitlog") {
         missing.lines.push("all namespaces may lack samples: there is no commitlog/".to_owned());

@@ -61,8 +61,8 @@ impl Command {
         let is_listed = self.settings.is_none_or(|prefixes| setting.is_under(prefixes));
         let is_common = setting.is_under(&[DATA_DIR, LISTEN, WEB, LOGGING, BUCKET, "role"])
             || setting.flag == "metrics.listen";
-        // Commands without settings never warn. One of them is `token`, whose standard error users
-        // append to a configuration file.
+        // A command that reads no settings never warns. That matters for `token`: users append its
+        // standard error to a configuration file, which a warning would corrupt.
         let reads_no_settings = !self.has_settings();
         !is_listed && !is_common && !reads_no_settings && self.name != "health"
     }

@@ -70,7 +70,8 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
         eprintln!("m3ring: M3RING_URL is ignored: give another node's address with --http.listen");
     }
 
-    // A running node does not depend on this file being valid, so neither does its probe.
+    // Ignore errors of the web configuration file, and assume no TLS then. A running node stays
+    // healthy if the file becomes invalid, so the health check must not fail for that.
     let open = |path: PathBuf| external::run_and_wait(FILES_WAIT_MAX, move || WebFile::open(&path));
     let file = config.web_config_file.clone().and_then(open).and_then(Result::ok);
     let tls = file.as_ref().and_then(|file| file.rules().tls_options());

@@ -126,7 +126,7 @@ fn labels_of(
     invocation.values(flag).map(label).collect()
 }
 
-/// The parameters of a write that set these labels.
+/// The URL query parameters that make a write request add `labels` to all of its series.
 fn extra_labels(labels: &[(String, String)]) -> String {
     let parameter = |(name, value): &(String, String)| {
         format!("extra_label={}", escape(&format!("{name}={value}")))

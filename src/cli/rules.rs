@@ -76,7 +76,8 @@ fn test_file(path: &Path, is_selected: &dyn Fn(&str) -> bool) -> Result<Report, 
         let read = |path: PathBuf| {
             Ok(RuleFile { text: read_text(&path)?, name: path.display().to_string() })
         };
-        // As in promtool, a missing file is a pattern without a match, which is a warning.
+        // Drop the paths that do not exist. As in promtool, a missing file then counts as a pattern
+        // without a match, which is only a warning.
         let paths = expand_glob(&dir.join(pattern))?;
         paths.into_iter().filter(|path| path.try_exists().unwrap_or(true)).map(read).collect()
     };

@@ -34,7 +34,8 @@ pub(super) fn open(plan: &CorePlan) -> Option<Rc<ObjectStore>> {
     ))
 }
 
-/// Removes the cache of the last run, whose index was in memory.
+/// Removes the disk cache of the bucket's data that the last run has left. It is unusable, since
+/// its index was only in memory.
 pub(super) async fn remove_cache(data_dir: &Path) {
     let cache = data_dir.join(CACHE_DIR);
     if file::exists(&cache).await.unwrap_or(false)
@@ -44,9 +45,14 @@ pub(super) async fn remove_cache(data_dir: &Path) {
     }
 }
 
-/// For a directory whose commit log shows no earlier run. If its registers are gone too, a missing
-/// stub goes unnoticed, and only the claims of earlier runs may name its object. So they are left
-/// to the operator. Must run before the cores write new registers.
+/// Protects the objects in the bucket after a loss of the commit log directory. Called if the
+/// commit log shows no earlier run, and before the cores write new registers (lists of expected
+/// files).
+///
+/// If the old registers are gone too, the node cannot notice that a stub (the local index of an
+/// object) is missing. Then only the claims (lists of needed objects) of earlier runs may keep that
+/// object from garbage collection. So the node forgets those runs, and leaves the removal of their
+/// claims to the operator.
 pub(super) async fn keep_claims_if_unchecked(data_dir: &Path) -> Result<(), BucketError> {
     let Some(mut record) = Record::read(data_dir).await?.filter(|record| !record.runs.is_empty())
     else {
@@ -65,7 +71,8 @@ pub(super) async fn keep_claims_if_unchecked(data_dir: &Path) -> Result<(), Buck
     record.write(data_dir).await
 }
 
-/// On a node that has started without a bucket: lets it upload again if it gets one later.
+/// Clears the flag by which `m3ring bucket download` has stopped uploads. Called on a node that has
+/// started without a bucket, so that it uploads again if a bucket is configured later.
 async fn end_download(data_dir: &Path) -> Result<(), BucketError> {
     let Some(mut record) = Record::read(data_dir).await?.filter(|record| record.is_downloading)
     else {
@@ -76,7 +83,8 @@ async fn end_download(data_dir: &Path) -> Result<(), BucketError> {
     record.write(data_dir).await
 }
 
-/// Fails if a node without a bucket has stubs, whose samples it could not serve.
+/// Fails if no bucket is configured although the node has stubs (local indexes of objects in a
+/// bucket), whose samples it then could not read.
 pub(super) async fn check_stubs(settings: &Settings, store: &CoreStore) -> Result<(), StartError> {
     let mut names = store.namespaces().flat_map(|namespace| namespace.volumes().all());
     if settings.bucket.is_some() || !names.any(BlockName::is_stub) {
@@ -105,7 +113,8 @@ pub(super) async fn run_bucket(core: &Core, control_plane: &ControlPlane, snapsh
     let run = async || {
         let directory = snapshots.claim_directory(true).await;
         let directory = directory.ok_or(io::Error::other("the data directory has no id"))?;
-        // Standalone nodes have the same id by default.
+        // Add the host and the path to the node's name, since all standalone nodes have the same id
+        // by default.
         let Origin { node, host, path, .. } =
             Origin::of(&DirectoryId::default(), &config.data_dir, &config.host.id);
         let holder = Holder { directory, node: format!("{node} at {host}:{path}"), cluster };

@@ -174,9 +174,9 @@ impl ControlPlane {
                 cluster_store.published_checkpoint().await
             };
 
-            // An etcd without a cluster identity is no error, since its documents may yet be
-            // restored. An etcd of another cluster is: that cluster's samples must not mix with
-            // this node's.
+            // An etcd without a cluster id is no error, since its contents may yet be restored. An
+            // etcd with the id of another cluster is an error: that cluster's samples must not mix
+            // with this node's.
             match time::timeout(ETCD_STARTUP_WAIT, checked).await {
                 Ok(Err(error @ Error::OtherCluster { found: Some(_), .. })) => {
                     return Err(error.into());
@@ -273,9 +273,10 @@ impl ControlPlane {
         Self { node: Some(Rc::clone(node)), ..self }
     }
 
-    /// The current time according to the clocks of all nodes. Admin requests, the first
-    /// downsampling windows and an aggregator's inputs use it. So one wrong clock cannot shift the
-    /// time at which downsampling moves between the storage nodes and dedicated aggregator nodes.
+    /// The current time according to the clocks of all nodes. It is used instead of this node's
+    /// clock wherever a start time for downsampling is chosen, such as when downsampling switches
+    /// between the storage nodes and the aggregator nodes. So one wrong clock cannot shift such a
+    /// time.
     fn time(&self) -> ClusterTime {
         let own = || ClusterTime::of_one_clock(time::wall_ns());
         self.node.as_deref().map_or_else(own, DbNode::cluster_time)

@@ -197,9 +197,9 @@ impl FirstCore {
                 bootstrap::accept_loss(&this.core, &this.control_plane).await
             }),
             NodeMessage::ForceRetention(back) => respond(back, self, async |this| {
-                // One request confirms one change: a pending retention policy, or else a new
-                // `retentionSize`. The latter deletes for good, so it must not be confirmed as a
-                // side effect.
+                // One request of the operator confirms only one change: a pending retention policy,
+                // or if there is none, a new `retentionSize`. The latter deletes permanently, so it
+                // must not be confirmed as a side effect.
                 match this.retention.change_retention(true).await {
                     Err(NotInForce::Unchanged) => this.size.check(true).await,
                     outcome => outcome,

@@ -40,8 +40,8 @@ pub(super) async fn run_grace_periods(core: &Core, control_plane: &ControlPlane)
         control_plane.note_retention_time(&catalog, core.earliest_clock_ns());
         for store in core.node.store().namespaces() {
             let is_for_inputs = catalog.downsampling.has_only_inputs(store.id());
-            // A namespace that only keeps the inputs for recomputing downsampled values needs no
-            // grace period longer than its retention.
+            // If the namespace only keeps raw samples so that downsampled values can be recomputed,
+            // limit its grace period to its retention.
             let most = if is_for_inputs { store.options().retention.0 } else { i64::MAX };
             let limit_ns = store.kept_from(time::wall_ns());
             let free_before_ns = control_plane.note_hidden_before(store.id(), limit_ns, most);

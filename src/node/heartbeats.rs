@@ -238,9 +238,11 @@ impl Heartbeats {
             Ok::<_, RpcError>((response, trip))
         };
 
-        // A node detects that its data directory was rolled back by the checkpoint that its peers
-        // remember of it. On the first contact, check this node's own directory before telling the
-        // peer what is remembered of it: after a rollback here, that would be outdated.
+        // Each node keeps raising a counter (checkpoint) on its disk, and its peers remember the
+        // latest value. A node that is told a value which its disk lacks knows that its data
+        // directory was rolled back. On the first contact, send no value, and first check this
+        // node's own directory: if that was rolled back, the value that it remembers of the peer is
+        // outdated.
         if before.responded.is_none() && seen().is_some() {
             exchange(None).await?;
         }
@@ -310,7 +312,8 @@ impl Heartbeats {
         let own =
             (!others.view.addresses.contains_key(&others.me)).then(|| self.metadata_version());
 
-        // A node that has started again may have lost what it was sent before.
+        // If the peer has restarted, it may have lost the metadata that it was sent, so send that
+        // again.
         let is_same = received.is_some_and(|received| received.incarnation == theirs.incarnation);
         let sends = own != sent.filter(|_| is_same);
         if received == Some(theirs) && !sends {

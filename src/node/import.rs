@@ -81,8 +81,9 @@ impl Record {
         Self { dir, version: None, begun_ms: 0, first_ms, passes: 0, stored: 0, loss: None }
     }
 
-    /// This record of the import's progress, or a new one that starts over if Prometheus has run in
-    /// the directory since, as after a rollback to Prometheus.
+    /// Returns this record of the import's progress unchanged, unless Prometheus has run in the
+    /// directory since the import began, as after a rollback to Prometheus. Then returns a new
+    /// record, so that the import starts over.
     async fn renewed(self) -> Self {
         let versions = self.version.zip(read_version(&self.dir).await);
         if versions.is_none_or(|(then, now)| then == now && now != reader::IN_USE) {
@@ -92,9 +93,9 @@ impl Record {
         Self::new(self.dir, first_ms)
     }
 
-    /// The time from which all samples are imported after this number of `passes`. The first pass
-    /// imports only alerts, and each later one an older time range. `None` before the second pass
-    /// has ended, and after the last.
+    /// The time from which on all samples have been imported once this number of `passes` is
+    /// complete. The first pass imports only alerts, and each later one an older time range. `None`
+    /// before the second pass has ended, and after the last.
     fn since_ms(&self, passes: usize) -> Option<i64> {
         AGES_MS.get(passes.checked_sub(2)?).map(|age_ms| self.begun_ms - age_ms)
     }

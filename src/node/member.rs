@@ -194,7 +194,8 @@ impl Worker {
     ) -> Result<(), IoError> {
         let reused = SocketOptions { reuse_port: true, ..SocketOptions::default() };
         let socket = TcpListener::bind(addr, reused)?;
-        // The first placement may arrive while the node stops.
+        // If the node is already stopping, do not listen. That can happen, since this runs only
+        // when the first placement arrives.
         let Some(pass) = self.core.served.enter() else { return Ok(()) };
         let serving = Rc::clone(listener);
         let stop = self.core.stop.clone();

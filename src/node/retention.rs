@@ -121,9 +121,10 @@ impl Retention {
         let Measurement { report, mut failures } =
             measured.map_err(|error| NotInForce::Failed(error.into()))?;
 
-        // The first retention rules that a cluster gets need a response from every node: a node of
-        // an earlier release would be left with different settings, and be excluded. Later changes
-        // do not wait for missing nodes, since such a change may be undoing a mistake.
+        // The first retention rules that a cluster gets need a response from every node. A silent
+        // node may run an earlier release that does not know such rules; its settings would then
+        // differ, and the others would exclude it. Later changes do not wait for missing nodes,
+        // since such a change may be undoing a mistake.
         if let Some(why) = failures.pop().filter(|_| catalog.retention_policy().is_empty()) {
             return Err(NotInForce::NodeMissing(why));
         }

@@ -296,8 +296,8 @@ async fn prepare(
         is_direct: config.direct && config.ack == Ack::Durable,
     };
 
-    // The limit applies to new writes only. The replay ignores it, since acknowledged samples must
-    // be served.
+    // The series limit applies to new writes only. The replay ignores it, since acknowledged
+    // samples must be served.
     store.set_series_max(series_per_core(&plan.shared));
 
     let settings = &plan.shared.settings;

@@ -348,15 +348,16 @@ impl Worker {
 
     /// Writes samples to block files as long as the node runs.
     async fn flush(&self) {
-        // If the old logs had no samples, report them as flushed at once: a first flush might never
-        // come.
+        // If the commit logs of earlier runs had no samples, report them as flushed at once.
+        // Otherwise they would wait for this run's first flush, which might never come.
         let ReplayStats { samples, exemplars, .. } = *self.replay.borrow();
         let mut is_reported = samples == 0 && exemplars == 0;
         if is_reported {
             self.report_flushed().await;
         }
 
-        // If the commit log fails, its own task exits the node.
+        // A flush fails only if the commit log has failed. The log's own task then exits the node,
+        // so this loop just ends.
         while self.core.node.flusher.flush_when_due().await.is_ok() {
             if !std::mem::replace(&mut is_reported, true) {
                 self.report_flushed().await;

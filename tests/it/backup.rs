@@ -35,7 +35,7 @@ pub struct CommandOutput {
 }
 
 impl CommandOutput {
-    /// Returns what it showed if it succeeded, otherwise panics.
+    /// Returns the standard output if the command succeeded, otherwise panics.
     #[track_caller]
     pub fn good(self) -> String {
         assert!(self.is_good, "{self:?}");
@@ -59,11 +59,12 @@ impl CommandOutput {
     }
 }
 
-/// A command that this machine's own settings do not change, and that reaches no service of AWS
-/// whatever a test leaves unset.
+/// An `m3ring` command with the arguments `words`. It ignores this machine's AWS and proxy
+/// settings, and cannot reach a real AWS service even if a test sets no endpoint.
 pub fn command(words: &[&str]) -> Command {
     let mut command = Command::new(program());
-    // Not in the checkout, where `cargo run` leaves the default data directory.
+    // Run outside the repository, where `cargo run` may have left a default data directory that the
+    // command would use.
     command.args(words).current_dir("/");
     for (name, _) in std::env::vars() {
         if name.starts_with("AWS_") || name.to_lowercase().ends_with("_proxy") {
@@ -92,7 +93,7 @@ pub fn output(command: &mut Command) -> CommandOutput {
     }
 }
 
-/// Types `m3ring` with these words.
+/// Runs `m3ring` with the arguments `words`.
 fn m3ring(words: &[&str]) -> CommandOutput {
     output(&mut command(words))
 }
@@ -101,8 +102,8 @@ pub fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
-/// Writes `count` samples of each series from `first` on, a second apart. After [`FLUSHED`] it
-/// waits until some are in block files.
+/// Writes `count` samples of each series, a second apart, starting with sample number `first`. If
+/// `count` is at least [`FLUSHED`], also waits until the node has flushed some to block files.
 fn fill(node: &Node, first: i64, count: i64) {
     let mut client = node.client();
     let begin = (now_ms() - 3_600_000) / 3_600_000 * 3_600_000;
@@ -110,7 +111,7 @@ fn fill(node: &Node, first: i64, count: i64) {
         for series in 0..SERIES {
             let number = series.to_string();
             let labels = [("__name__", "backed_up"), ("job", "test"), ("number", &number)];
-            // Values that take their eight bytes.
+            // Square roots do not compress, so each value takes about eight bytes on disk.
             let value = |at: i64| (at as f64 + series as f64).sqrt();
             let samples: Vec<_> = part.iter().map(|at| (begin + at * 1000, value(*at))).collect();
             client.remote_write(&write_body(&[(&labels, &samples)])).expect(200);
@@ -118,7 +119,8 @@ fn fill(node: &Node, first: i64, count: i64) {
     }
 
     if count >= FLUSHED {
-        // A block file appears before its flush has released the commit log.
+        // Wait for the counter of finished flushes, not for a block file, which appears before its
+        // flush has released the commit log.
         let flushes = || node.metric("m3ring_flushes_total");
         wait_until("a flush", || flushes() > 0.0);
     }
@@ -206,7 +208,7 @@ fn a_stopped_node_is_backed_up_twice_and_restored() {
     let source = format!("no node runs on {}:", text(&data.canonicalize().unwrap()));
     assert!(one.error.contains(&source), "{one:?}");
 
-    // What was there is not stored again.
+    // A second backup of the unchanged directory stores no new bytes.
     let two = backup();
     assert_eq!((two.is_good, two.number("bytes are new")), (true, 0), "{two:?}");
     let mut node = Node::start_in(&dir, &FLUSHING);
@@ -295,7 +297,8 @@ fn an_interrupted_restore_is_not_taken_for_a_whole_one() {
     let data = dir.path().join("data");
     m3ring(&["backup", to, "--data-dir", text(&data)]).good();
 
-    // The last block file cannot be restored, so what is there looks like a node's directory.
+    // Corrupt the backup's last block file. The restore then fails so late that the incomplete
+    // directory looks like a valid data directory.
     let blocks = files(&place.path().join("files"));
     let is_block = |path: &&PathBuf| path.to_string_lossy().contains("/block-");
     let last = blocks.iter().rfind(is_block).unwrap();
@@ -339,7 +342,8 @@ fn pruning_leaves_what_kept_backups_need() {
     assert!(m3ring(&["backup", "verify", to]).good().starts_with("2 backups"));
     assert!(!prune("0", "0s").is_good, "one always stays");
 
-    // What a killed backup left is used by the next one, or goes with it.
+    // Simulate the leftovers of a killed backup. The next backup removes those that it does not
+    // need.
     let left = place.path().join("files").join(format!("bytes-{}", "ab".repeat(32)));
     fs::write(&left, "nobody needs this").unwrap();
     fs::write(place.path().join("unfinished"), "").unwrap();
@@ -433,7 +437,8 @@ fn a_prune_keeps_the_last_backup_of_a_lost_commit_log() {
         let (dir, before) = stopped(100);
         let [data, to] = ["data", "backups"].map(|name| dir.path().join(name));
         let to = text(&to);
-        // A start lists the segments that it finds.
+        // Restart the node, so that it records the existing commit log segments in its list of
+        // expected files. Only then can their loss be detected.
         assert!(Node::start_in(&dir, &["--cores", "0,1"]).terminate().0.success());
         back_up(to, &dir).good();
         back_up(to, &dir).good();

@@ -175,8 +175,9 @@ impl Volumes {
         let newest = files[files.len() - 1].name.volume;
         let is_between = |other: &Rc<VolumeFile>| {
             let volume = other.name.volume;
-            // Any later stub counts as in between too. It replaces all files that are older than
-            // itself, so the merged samples must not get a newer position.
+            // A stub (the local index of an object in the bucket) prevents the merge even if it is
+            // newer than all `files`. It replaces all files that are older than itself, so the
+            // merged samples must not get a later position in the write order.
             let is_passed = (volume.epoch, volume.number) <= (newest.epoch, newest.number);
             other.name.overlaps(first_ns, last_ns)
                 && volume >= oldest
@@ -204,10 +205,11 @@ fn consecutive<'a>(files: impl Iterator<Item = &'a Rc<VolumeFile>>) -> Vec<Files
     groups
 }
 
-/// Whether the `files` of consecutive blocks should be merged into one. Separate blocks always
-/// should. If the oldest file spans several blocks already, the later files must be large enough to
-/// justify its rewrite. Inputs that a crash has left beside their output are older than it, and so
-/// are merged at once.
+/// Whether the `files` of consecutive blocks, given in write order, should be merged into one. If
+/// the oldest file has a single block, they always should. If it is the result of an earlier merge,
+/// the others must be large enough to justify its rewrite. After a crash that has left the inputs
+/// of a merge beside its output, the oldest file is one of those inputs, so they are merged again
+/// at once.
 fn is_worth_merging(files: &[Rc<VolumeFile>], grid: PeriodGrid) -> bool {
     let is_long = |(first_ns, last_ns): Period| last_ns.saturating_sub(first_ns) >= grid.block().0;
     let is_merged = |file: &Rc<VolumeFile>| is_long((file.name.start_ns, file.name.last_ns));

@@ -186,9 +186,9 @@ impl VolumeFile {
         self.last_extract.borrow().as_ref().map_or(0, |last| last.count)
     }
 
-    /// Whether this core or another one has quarantined the file. Several cores read the files of a
-    /// run with a different core count. The corruption flag in memory is checked last: it is set
-    /// before a repair removes the renamed file.
+    /// Whether the file was found corrupt and renamed (quarantined), by this core or by another one
+    /// that reads the same file. The flag in memory is checked after the disk: a repair may remove
+    /// the renamed file at any time, but only after the flag is set.
     async fn is_quarantined(&self) -> bool {
         file::exists(self.dir.join(self.name.corrupt_name())).await.unwrap_or(false)
             || self.health.is_corrupt()
@@ -208,9 +208,11 @@ impl VolumeFile {
         &self.purged
     }
 
-    /// The number of the last tombstone that has been applied to the file, as far as tombstones
-    /// drop whole shards that the node no longer serves. For a stub (the local index of an object
-    /// in the bucket), that means that the stub no longer reads these shards.
+    /// Tracks the removal of shards that the node no longer serves: the tombstones of such shards
+    /// have been applied to the file up to this tombstone number.
+    ///
+    /// For a stub (the local index of an object in the bucket), applied means that the stub no
+    /// longer reads these shards. The object still has them.
     #[must_use]
     pub const fn freed(&self) -> &Cell<u64> {
         if self.name.is_stub() { &self.narrowed } else { &self.purged }

@@ -38,7 +38,9 @@ pub(in crate::cli) fn forget(invocation: &Invocation) -> Outcome {
     })
 }
 
-/// The keys of the claims that `wanted` stands for: one key, or all of a holder.
+/// The bucket keys of the claims (lists of the objects that a node or backup needs) that `wanted`
+/// names. It is either the key of one claim, or the id of a data directory or backup, meaning all
+/// of its claims.
 async fn find_keys(store: &ObjectStore, wanted: &str) -> Result<Vec<String>, BucketError> {
     let mut keys = Vec::new();
     for folder in claim::list_stores(store.client()).await? {
@@ -48,7 +50,9 @@ async fn find_keys(store: &ObjectStore, wanted: &str) -> Result<Vec<String>, Buc
     if keys.is_empty() { Err(BucketError::NoSuchClaim(wanted.to_owned())) } else { Ok(keys) }
 }
 
-/// Why the removal of the claims `keys` may be a mistake.
+/// Why removing the claims `keys` may be a mistake; `None` if it looks safe. A claim lists the
+/// objects that a node or backup needs, and garbage collection deletes the objects that no claim
+/// lists.
 fn reason_to_keep(claims: &[StoredClaim], keys: &[String]) -> Option<String> {
     let (removed, kept): (Vec<_>, Vec<_>) = claims.iter().partition(|one| keys.contains(&one.key));
     if let Some(backup) = removed.iter().find(|one| one.claim.kind == HolderKind::Backup) {

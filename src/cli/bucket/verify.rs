@@ -79,7 +79,8 @@ async fn try_requests(client: &Client) -> Result<(), Box<dyn std::error::Error>>
     Ok(client.remove(&key).await?)
 }
 
-/// Reads all claimed objects of a store. Returns whether they are intact.
+/// Reads all objects in the bucket's `folder` that some node or backup has listed as needed
+/// (claimed). Returns whether all of them are intact.
 async fn verify_store(store: &Rc<ObjectStore>, folder: RandomId) -> Result<bool, BucketError> {
     let claims = claim::read_all(store.client(), folder).await?;
     let listed = store.client().list(&format!("{folder}/objects")).await?.into_iter();
@@ -87,7 +88,9 @@ async fn verify_store(store: &Rc<ObjectStore>, folder: RandomId) -> Result<bool,
         Some((ObjectId { store: folder, id: one.name.parse().ok()? }, one.bytes))
     }));
 
-    // A node's claim also names its running uploads, which are not there yet.
+    // A node's claim (its list of needed objects) also names uploads in progress. So an absent
+    // object counts as missing only if a backup needs it, or a node has a stub (local index) for
+    // it.
     let mut wanted = BTreeSet::new();
     for claim in claims.iter().map(|one| &one.claim) {
         let objects = claim.objects.iter().map(|object| object.0);

@@ -139,8 +139,9 @@ fn warn_of_other_counts(invocation: &Invocation, existing: &Value) -> Result<(),
     Ok(())
 }
 
-/// Rejects aggregators among the `instances` that the `existing` placement lacks. Others get only a
-/// warning, since a deployment's job repeats its command after nodes were added or replaced.
+/// Checks the `instances` that the command names against the `existing` placement. Fails if the
+/// first one that the placement lacks is an aggregator node. Other differences get only a warning,
+/// since a deployment's setup job repeats its original command after nodes were added or replaced.
 fn check_named(api: &Api, instances: &[Instance], existing: &Value) -> Result<(), PlacementError> {
     for Instance { id, endpoint, .. } in instances {
         let placed = existing["placement"]["instances"][id]["endpoint"].as_str();
@@ -156,7 +157,9 @@ fn check_named(api: &Api, instances: &[Instance], existing: &Value) -> Result<()
     let missing: Vec<&Instance> = instances.iter().filter(is_missing).collect();
     let Some(first) = missing.first() else { return Ok(()) };
 
-    // The status lists only aggregators that are in a tier. A dry run asks the node itself.
+    // Find out whether the missing node is an aggregator. The cluster status lists only aggregators
+    // that are in the aggregators' placement, so also send a dry run of adding the node, which asks
+    // the node itself.
     let body = json!({ "instances": documents(&[Instance::clone(first)]) }).to_string();
     let dry_run = api.exchange("POST", "", &body, true);
     if dry_run.is_ok_and(|response| response.error_code() == Some(ErrorCode::IsAggregator))

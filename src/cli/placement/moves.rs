@@ -59,13 +59,15 @@ impl Moves {
         Self(&self.0 - &others.0)
     }
 
-    /// Those that have ended in a `later` placement without giving the target its shard.
+    /// The moves that were canceled by the time of the `later` placement: their target does not
+    /// have the shard there.
     pub(super) fn canceled_in(&self, later: &Placement) -> Self {
         Self(self.0.iter().filter(|one| one.state_in(later).is_none()).cloned().collect())
     }
 
-    /// Keeps those that are still in progress in a `later` placement. In a mirrored one, the move
-    /// of a shard's next replica takes the place of a finished one.
+    /// Keeps the moves that are still in progress in the `later` placement. A mirrored placement
+    /// moves the replicas of a shard one after another, so there a finished move is replaced by the
+    /// move of the shard's next replica.
     pub(super) fn keep_pending(&mut self, later: &Placement) {
         let is_finished = |one: &&Move| one.state_in(later) == Some(ShardState::Available);
         let finished: BTreeSet<u32> =
@@ -93,7 +95,8 @@ impl Moves {
     }
 }
 
-/// The mean size of a shard's replica on the nodes that respond. The hash spreads series evenly.
+/// The mean disk size of one replica of one shard, over the nodes that have reported their status.
+/// It estimates any shard's size, since the hash spreads series evenly.
 pub(super) fn shard_bytes(status: &Status, placement: &Placement) -> f64 {
     let held = |one: &Instance| {
         one.shards.iter().filter(|shard| shard.state != ShardState::Initializing).count()
@@ -106,7 +109,8 @@ pub(super) fn shard_bytes(status: &Status, placement: &Placement) -> f64 {
     bytes as f64 / shards.max(1) as f64
 }
 
-/// Says which moves a change has started and canceled, or would. `queued` more moves follow these.
+/// The text for the operator about the shard moves that a change of the placement has started and
+/// canceled, or would in a dry run. `queued` is the number of further moves that start after these.
 pub(super) fn describe(
     started: &Moves,
     canceled: &Moves,

@@ -75,7 +75,9 @@ impl Recording {
         RANGE_FUNCTIONS.iter().any(|call| text.contains(call))
     }
 
-    /// The samples and stale markers for the `result` of the next `steps`.
+    /// Converts `result`, the rule's values at `steps`, into the series to write. A series gets a
+    /// stale marker at the step where it disappears. Successive calls must be for consecutive
+    /// ranges of steps.
     pub(super) fn record(
         &mut self,
         result: Value,
@@ -119,7 +121,8 @@ impl Recording {
         Ok(recorded)
     }
 
-    /// Series that get equal labels are merged, unless they have samples at the same time.
+    /// Gives the series of `result` the rule's name and labels. Series whose labels become equal
+    /// are merged; it is an error if they have samples at the same time.
     fn relabel(&self, result: Value) -> Result<BTreeMap<Labels, Values>, RecordingError> {
         let mut all = BTreeMap::<Labels, Values>::new();
         let mut add = |labels: &Labels, mut values: Values| {
@@ -193,7 +196,8 @@ mod tests {
         Recording::new(&group, &group.rules[0], steps(0, 90))
     }
 
-    /// Series with the given times, which differ in the label `name`.
+    /// A range query result with one series for each list in `times_ms`. The series have the label
+    /// `name` with the values 1, 2 and 3.
     fn matrix(name: &str, times_ms: &[&[i64]]) -> Value {
         let series = times_ms.iter().zip(["1", "2", "3"]).map(|(times_ms, value)| Series {
             labels: Labels::from_pairs([(name, value)]).unwrap(),

@@ -149,8 +149,8 @@ impl ClusterStore {
         if self.membership.borrow().is_aggregator { Service::M3aggregator } else { Service::M3db }
     }
 
-    /// Whether this process is known to be the one that the placement means by its node id, and not
-    /// another process that was started with the same id.
+    /// Whether this process is known to be the node that the placement lists under its node id.
+    /// That rules out a second process that was started with the same id by mistake.
     pub(super) fn owns_address(&self) -> bool {
         self.owns_address.load(Ordering::Relaxed)
     }
@@ -256,8 +256,8 @@ impl ClusterStore {
         }
     }
 
-    /// Whether this node has adopted the state in `there`, a listing of etcd, or a newer state.
-    /// That includes the deletion of keys that the listing lacks.
+    /// Whether this node has already applied the contents of etcd as listed in `there`, or newer
+    /// contents. That includes having deleted the keys that the listing lacks.
     fn has(&self, there: &[(String, Versioned)]) -> bool {
         let newest = there.iter().map(|(_, value)| value.revision).max().unwrap_or_default();
         let adopted = self.adopted.borrow();

@@ -138,9 +138,10 @@ impl ControlPlane {
         self.follow(port).await
     }
 
-    /// Purges, for the whole cluster, the deleted namespaces that this node knows and `kept` lacks.
-    /// Every node frees their data when its watch delivers the change. So only a node that stores
-    /// samples may decide that; on any other node this does nothing.
+    /// Permanently removes, for the whole cluster, the deleted namespaces that this node knows but
+    /// `kept` no longer lists. Every node frees their data when it sees the change in etcd. Since
+    /// that cannot be undone, only a node that stores samples may decide it; on any other node this
+    /// does nothing.
     async fn purge_in_cluster(
         &self,
         cluster_store: &ClusterStore,
@@ -178,9 +179,9 @@ impl ControlPlane {
             numbers.deleted.remove(0);
         }
 
-        // The implicit namespace takes the writes until an unaggregated one is created. Only a
-        // standalone node drops it then if it is empty: in a cluster, another node may have samples
-        // in it.
+        // The implicit namespace receives the writes until the user creates an unaggregated
+        // namespace. After that, a standalone node drops the implicit one if it is empty. A cluster
+        // keeps it, since another node may have samples in it.
         let is_standalone = self.cluster_store.is_none();
         let has_other = is_standalone && numbers.kinds.values().any(|kind| !kind.is_aggregated);
         numbers.implicit =

@@ -166,8 +166,8 @@ impl ControlPlane {
         let label = self.tenants.config.label.clone();
         let file = json!(Overrides { label, ..parsed.content.unwrap_or_default() });
         let section = &self.configured.overrides;
-        // If another node's limits are in force, any edit of this node's file applies it again,
-        // even an edit of a comment.
+        // If the cluster currently uses the limits from another node's file, any edit of this
+        // node's file puts this file's limits into force again, even an edit of a comment.
         let is_edited = self.tenants.watched.has_been_read();
         let is_reapplied = is_edited && section.is_overridden();
         if section.own.borrow().as_ref() == Some(&file) && !is_reapplied {

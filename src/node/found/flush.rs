@@ -95,7 +95,8 @@ pub(super) fn flush_logs(settings: &Settings) -> Result<Flushed, FoundError> {
     cores?.join();
 
     let mut results = std::mem::take(&mut *results.lock().expect("no core panicked"));
-    // Sort `Closed` last, so that the cause is reported: it only follows from another core's error.
+    // Sort `Closed` errors last, so that the root cause is reported: a core returns `Closed` only
+    // because another core has failed.
     results.sort_by_key(|result| matches!(result, Err(FoundError::Start(StartError::Closed))));
     let corrupt = results.into_iter().collect::<Result<Vec<_>, _>>()?.concat();
     Ok(Flushed { log_dir, epoch: listing.next_epoch(), corrupt })

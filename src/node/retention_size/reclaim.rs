@@ -63,9 +63,9 @@ impl Reclaimer {
     }
 
     /// How many bytes flushes, compactions and the removal of deleted or expired samples may still
-    /// free, so that `retentionSize` should delete no visible samples for those bytes. `u64::MAX`
-    /// if the amount is unknown. The wait for them starts when `plan` would first delete visible
-    /// samples, and is limited.
+    /// free; `u64::MAX` if that is unknown. `retentionSize` waits for these bytes instead of
+    /// deleting as many bytes of visible samples. The wait starts when `plan` would first delete
+    /// visible samples, and is limited.
     pub(super) fn awaited_bytes(&self, measured: &Measured, plan: &SizePlan) -> u64 {
         if plan.lost_bytes == 0 || plan.frees_nothing {
             self.end_wait();
@@ -97,13 +97,14 @@ impl Reclaimer {
         self.has_work.set(has_work && !measured.is_replaying);
         self.wakeup.notify_waiters();
 
-        // The size of hidden and deleted samples is known only once they are freed, so assume that
-        // it is enough.
+        // How much space hidden and deleted samples take is known only once they are freed. Until
+        // then, assume that freeing them gets the node below the limit.
         let is_unknown = has_work || self.retention.is_checking_change();
         let awaited_bytes = if is_unknown { u64::MAX } else { measured.transient_bytes };
 
-        // Rewriting blocks needs free space too. So on a nearly full disk, stop waiting for the
-        // bytes that the disk lacks as soon as a rewrite has failed, or after a short wait.
+        // Freeing samples rewrites blocks, which itself needs free space. So on a nearly full disk,
+        // once a rewrite has failed or a short wait has passed, lower the result so that enough
+        // visible samples are deleted to free `lacking_bytes`.
         let lacking_bytes = lacking_bytes(measured.space);
         if lacking_bytes > 0 && (waited >= FULL_DISK_WAIT_MAX || wait.has_failed) {
             return awaited_bytes.min(plan.over_bytes.saturating_sub(lacking_bytes));

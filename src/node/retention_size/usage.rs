@@ -187,8 +187,9 @@ impl SizeRetention {
     fn clock_for(&self, listed: &[Listed], limit_bytes: u64, wall_ns: i64) -> SteadyClock {
         let (mut clock, read_at) = self.clock.get();
         if self.control_plane.size_cutoffs().clock.is_none() {
-            // No earlier run has saved a clock, so start from the end of the newest block that an
-            // earlier run wrote.
+            // No earlier run has saved the time that `retentionSize` trusts. So start it no later
+            // than the end of the newest block that an earlier run wrote, in case the wall clock
+            // has jumped ahead since.
             let ends_ns = listed.iter().filter_map(|(.., files)| files.inherited_until_ns);
             clock = SteadyClock::new(clock.now_ns(ends_ns.max().unwrap_or(i64::MAX)));
         }
@@ -266,7 +267,8 @@ fn entries_of(dir: &Path) -> io::Result<Vec<DirEntry>> {
     }
 }
 
-/// Lists the directory of a namespace. `epoch` is the number of the current run. Blocks.
+/// Lists the directory of a namespace, with blocking I/O. `epoch` is the number of the node's
+/// current run.
 fn files_in(dir: &Path, epoch: u32) -> io::Result<Files> {
     let mut files = Files::default();
     let mut by_part: BTreeMap<ShardRange, Vec<(BlockName, DirEntry)>> = BTreeMap::new();

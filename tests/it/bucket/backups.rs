@@ -41,7 +41,8 @@ impl Site {
         self.storage.run_at(&self.node, &words)
     }
 
-    /// Types `m3ring backup COMMAND TO` with more words.
+    /// Runs `m3ring backup COMMAND TO` on this test's backup destination, with the further
+    /// arguments `words`.
     fn manage(&self, command: &str, words: &[&str]) -> CommandOutput {
         self.storage.run(&[&["backup", command, &self.to], words].concat())
     }
@@ -51,7 +52,8 @@ impl Site {
         self.storage.run(&[&["restore", &self.to, "--data-dir", text(&data)], flags].concat())
     }
 
-    /// Types `m3ring` with a key that the bucket rejects. An outage would be retried for long.
+    /// Runs `m3ring` with a secret key that the bucket rejects. That makes the bucket fail at once,
+    /// whereas the command would retry an outage for a long time.
     fn run_rejected(&self, words: &[&str]) -> CommandOutput {
         let variables = self.storage.variables();
         let mut command = command(words);
@@ -59,7 +61,8 @@ impl Site {
         output(command.env("AWS_SECRET_ACCESS_KEY", "wrong"))
     }
 
-    /// The keys of the claims whose holder begins with `holder`.
+    /// The bucket keys of the claims (lists of needed objects) of the nodes or backups whose id
+    /// begins with `holder`.
     fn claims(&self, holder: &str) -> Vec<String> {
         let is_held = |key: &String| key.contains(&format!("/claims/{holder}"));
         self.storage.list("claims").into_keys().filter(is_held).collect()
@@ -118,7 +121,8 @@ fn a_claim_keeps_the_objects_of_a_backup_and_of_its_restore() {
     assert_eq!(claim["objects"], Json::from_iter(objects.keys().cloned()));
     assert_contains(claim["name"].as_str().unwrap(), &[&site.to]);
 
-    // Only the directory of a stopped node has the cache.
+    // Backups must leave out the local cache of the bucket. Stop the node to test that, since a
+    // running node is backed up from a snapshot, which never has the cache.
     site.node.kill();
     assert!(!files(&Path::new(&site.data).join(m3_bucket::CACHE_DIR)).is_empty());
     site.backup(&[]).good();
@@ -144,7 +148,8 @@ fn a_claim_keeps_the_objects_of_a_backup_and_of_its_restore() {
     wait_until("the node has a claim too", || site.claims(&key.holder).len() > 1);
     assert!(before.iter().all(|key| site.claims("").contains(key)), "others' claims stay");
 
-    // The node will delete the claim of the restore, and none of the original.
+    // The node's record lists the runs whose claims (lists of needed objects) it will delete later.
+    // It must have only the restore and the current run, and no run of the node that was backed up.
     let record = fs::read(dir.path().join("data").join(RECORD_FILE)).unwrap();
     let record: Json = serde_json::from_slice(&record).unwrap();
     assert_eq!(record["runs"].as_array().unwrap().len(), 2);
@@ -168,7 +173,8 @@ fn a_backup_with_objects_is_restored_without_the_bucket() {
     assert_contains(&site.backup(&["--with-objects"]).good(), &["of which 0 with 0 bytes"]);
     assert_eq!(site.claims("backup-"), [""; 0]);
 
-    // The next backup repairs a corrupt copy, and reuses that of a lost object.
+    // Corrupt the backup's copy of one object, and delete another object from the bucket. The next
+    // backup repairs the corrupt copy, and reuses its existing copy of the deleted object.
     let manifest = site.newest_manifest();
     let mut copies = manifest.lines().filter(|line| line.contains(" bucket-objects/"));
     let copy = copies.next_back().unwrap().split(' ').nth(1).unwrap();
@@ -198,7 +204,8 @@ fn a_backup_with_objects_is_restored_without_the_bucket() {
     let mut node = Node::start_in(&dir, &["--cores", "0"]);
     site.samples.assert_served(&mut node.client());
 
-    // Without stubs, a backup has the format that earlier releases read.
+    // The restored node needs no objects from a bucket, so its backup has format 2, which earlier
+    // releases can read.
     node.terminate();
     site.storage.run(&["backup", &site.to, "--data-dir", text(&data)]).good();
     assert!(site.newest_manifest().starts_with("m3ring backup 2\n"));
@@ -210,7 +217,8 @@ fn a_restore_gives_only_the_shards_of_a_stub() {
     let Some(mut site) = Site::start("only_the_shards_of_a_stub") else { return };
     site.node.terminate();
 
-    // As after moves in a cluster. The first stub is left without any series.
+    // Restrict each stub (the local index of an object) to some of its object's shards, as shard
+    // moves in a cluster would. The first stub is left without any series.
     let stubs = blocks(site.node.dir()).into_iter().filter(|(_, name)| name.is_stub());
     for (at, (path, name)) in stubs.enumerate() {
         let mut shards = ShardSet::new(3);
@@ -240,7 +248,9 @@ fn marked_objects_are_copied() {
     let objects: Vec<_> = site.storage.list("objects").into_keys().collect();
     let mark = |key: &str| site.storage.put(&key.replace("/objects/", "/marks/"), b"");
 
-    // One is marked before the backup and then deleted, and one is marked before the restore.
+    // Garbage collection marks an object before it deletes it, so a marked object must be copied.
+    // Here one is marked before the backup and then deleted, and another is marked before the
+    // restore.
     mark(&objects[0]);
     site.backup(&[]).good();
     assert_eq!(site.newest_manifest().matches(" bucket-objects/").count(), 1);
@@ -297,7 +307,8 @@ fn no_failure_leaves_a_claim_for_good() {
     assert_contains(&rejected, &["the bucket with the old blocks cannot be used", URL]);
     assert_eq!(site.manage("list", &[]).good(), "0 backups\n");
 
-    // A folder is in the way of a file, which is stored after the claim is written.
+    // Make a backup fail after it has written its claim (its list of needed objects), by putting a
+    // folder where it must store a file. The failed backup must remove that claim.
     site.backup(&[]).good();
     let claims = site.claims("backup-");
     let manifest = site.newest_manifest();
@@ -326,7 +337,8 @@ fn no_failure_leaves_a_claim_for_good() {
     site.manage("prune", &[]).good();
     assert_eq!(site.claims("backup-").len(), 1);
 
-    // A list at the destination cannot have the claim of a node deleted.
+    // The backup destination has files that list the claims (lists of needed objects) of backups. A
+    // forged one that names a node's claim must not make a prune delete that claim.
     let all = site.claims("");
     let of_node = all.iter().find(|key| !key.contains("backup-")).unwrap();
     let list = Path::new(&site.to).join("claims-2020-01-01T000000Z");
@@ -482,7 +494,8 @@ fn a_prune_keeps_the_last_backup_from_before_the_upload_of_a_lost_object() {
         assert_contains(&pruned, &[&format!("{first} stays"), "2 backups are left"]);
     }
 
-    // Without its stub, the newest backup does not know of the lost object.
+    // Remove the lost object's stub (its local index), so that the next backup does not know of the
+    // object. A prune must still keep the first backup, which has the object's samples.
     site.node.terminate();
     let stubs = blocks(site.node.dir()).into_iter().filter(|(_, name)| name.is_stub());
     fs::remove_file(stubs.min().unwrap().0).unwrap();

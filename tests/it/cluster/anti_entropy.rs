@@ -88,8 +88,8 @@ impl Replicas {
         let before = saved();
         self.write("filler", self.block_ms(40));
         wait_until("it has saved that", || saved() != before);
-        // A write is acknowledged before the third replica has it, and the saved position may be
-        // from before the write.
+        // Also wait for node 2 to have the filler. A write is acknowledged before the third replica
+        // has it, and the position that node 2 has just saved may be from before that write.
         self.wait_until_equal();
     }
 

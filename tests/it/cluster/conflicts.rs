@@ -41,8 +41,9 @@ pub fn mean<const N: usize>(
     response["data"]["result"][0]["value"][1].as_str().unwrap().parse().unwrap()
 }
 
-/// A selector for all series of a metric. It differs on each call, so that the queried node cannot
-/// remember that it matches few series, and therefore divides the query among all nodes.
+/// A selector for all series of a metric, with a different text on each call. A node runs a query
+/// alone if it remembers that the selector matches few series. An unknown selector makes it divide
+/// the query among all nodes.
 fn new_selector(name: &str) -> String {
     format!("{name}{{n!='{}'}}", now_ms())
 }
@@ -151,7 +152,8 @@ fn what_is_deleted_while_a_node_is_down_does_not_come_back() {
     three.revive(1);
     three.revive(2);
 
-    // This search succeeds before node 2 has polled for the deletions that it missed.
+    // The list of metric names must be right even before node 2 has fetched the deletions that it
+    // missed.
     assert_eq!(names(&three, 2), json!(["again", "kept"]));
 
     for at in [1, 2] {
@@ -189,7 +191,8 @@ fn a_replica_that_has_missed_deletions_does_not_list_the_series_in_its_files() {
         wait_until("it is deleted", || admin(&three, 0, &request).status == 204);
     }
     write(&three, 0, "again", then, 2.0);
-    // Without its peers the node cannot learn of the deletions before it has flushed.
+    // Stop the peers, so that node 2 flushes the deleted series to block files before it can learn
+    // of the deletions.
     three.kill(0);
     three.kill(1);
     three.specs[2]
