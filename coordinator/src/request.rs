@@ -166,7 +166,7 @@ impl Notes {
         }
     }
 
-    /// Adds a limit, unless it is there.
+    /// Records that a limit has left something out of the result, unless that is recorded already.
     pub(crate) fn add_limited(&mut self, limited: Limited) {
         if !self.limited.contains(&limited) {
             self.limited.push(limited);

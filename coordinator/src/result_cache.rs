@@ -98,7 +98,8 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// Whether `sources` are the same namespaces, even if raw samples begin at another time.
+    /// Whether `sources` has the same namespaces as this cached result was read from. The time from
+    /// which a namespace serves only the newest part of the range may differ.
     #[must_use]
     pub fn has_namespaces_of(&self, sources: &[Vec<Source>]) -> bool {
         let role = |source: &Source| (source.namespace, source.from_ms == i64::MIN);
@@ -115,8 +116,8 @@ impl Origin {
         self.limit_share += earlier.limit_share;
     }
 
-    /// The latest step that cannot change any more, provided that the samples up to the given time
-    /// do not.
+    /// The time of the latest query step whose result cannot change any more, provided that the
+    /// samples up to `cacheable_ms` do not change.
     #[must_use]
     pub fn stable_until_ms(&self, cacheable_ms: i64) -> i64 {
         let sources = || self.sources.iter().flatten();
@@ -195,8 +196,9 @@ impl Changes {
         self.0.iter().any(|one| other.number(one.owner).is_some_and(|before| one.number > before))
     }
 
-    /// The smallest of [`AGES`] such that only younger samples have changed since `earlier`. `None`
-    /// if samples of any age may have changed.
+    /// Compares these counters of changes to old samples with `earlier` ones. Returns the smallest
+    /// of [`AGES`] such that only samples younger than it have changed in between, or `None` if
+    /// samples of any age may have changed.
     fn age_since(&self, earlier: &Self) -> Option<Span> {
         if !self.0.iter().map(|one| one.owner).eq(earlier.0.iter().map(|one| one.owner)) {
             return None;
@@ -404,7 +406,8 @@ impl ResultCache {
             std::mem::take(&mut entries.by_key)
         };
 
-        // In an order that does not depend on the hasher, for the simulator.
+        // Sort the entries, so that the order of freeing does not depend on the hasher. Simulator
+        // runs must be deterministic.
         let mut gone = Vec::from_iter(gone.into_values());
         gone.sort_unstable_by_key(|entry| entry.tick);
         let results = gone.into_iter().filter_map(|entry| Arc::into_inner(entry.kept));
@@ -499,7 +502,8 @@ impl CachedResult {
         } else {
             let settled = joined(later, (i64::MIN, end_ms), &[]);
             self.series = joined(&self.series, (start_ms, i64::MAX), &settled);
-            // Another core may have stored a result that begins later than this request.
+            // Never move the start back. Another core may have cached a result that begins later
+            // than this request, and so lacks the steps before its own start.
             self.start_ms = self.start_ms.max(start_ms);
         }
         self.end_ms = end_ms;

@@ -152,7 +152,8 @@ impl Routes {
         Some(Growth { routes: Arc::clone(self), id, table: Arc::clone(table), size })
     }
 
-    /// The memory of the entries of series beyond the limits of their tenants.
+    /// The bytes that the route tables use for series which their tenants' series limits have
+    /// rejected.
     #[must_use]
     pub fn rejected_bytes(&self) -> u64 {
         self.tables.load().values().map(|table| table.beyond_limits() * REJECTED_BYTES).sum()

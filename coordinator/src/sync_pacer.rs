@@ -94,8 +94,9 @@ impl SyncPacer {
         self.release_at.fetch_min(due.0, SeqCst) > due.0
     }
 
-    /// Takes the release that was scheduled for `due`. Returns true if the caller must now wake the
-    /// cores, and false if an earlier release has replaced this one.
+    /// Clears the scheduled release of deferred writes, if it is still the one for `due`. Returns
+    /// true if the caller must now wake the cores to store those writes, and false if an earlier
+    /// release has replaced this one.
     pub(crate) fn release(&self, due: Monotonic) -> bool {
         self.release_at.compare_exchange(due.0, NEVER, SeqCst, SeqCst).is_ok()
     }

@@ -14,10 +14,11 @@ pub struct TokenBucket {
 }
 
 impl TokenBucket {
-    /// Takes `cost_ns` from a bucket of `size_ns`.
+    /// Takes `cost_ns` of tokens from a bucket that holds `size_ns`. Tokens are measured by the
+    /// time that it takes to refill them.
     ///
     /// # Errors
-    /// How long it takes until the bucket has that much.
+    /// The bucket has too few tokens. The error is the time until it has enough.
     pub fn take(&self, now: Monotonic, cost_ns: u64, size_ns: u64) -> Result<(), Duration> {
         let next = |full_ns: u64| full_ns.max(now.0).saturating_add(cost_ns);
         let take = |full_ns| Some(next(full_ns)).filter(|next| next - now.0 <= size_ns);
@@ -38,7 +39,8 @@ impl TokenBucket {
         self.full_ns.load(Relaxed).saturating_sub(now.0)
     }
 
-    /// Takes tokens until at least `deficit_ns` were missing `at` a time.
+    /// Lowers the level of the bucket as if, at the time `at`, it had been `deficit_ns` short of
+    /// full. Does nothing if the level is that low already.
     pub(crate) fn drain_to(&self, at: Monotonic, deficit_ns: u64) {
         self.full_ns.fetch_max(at.0.saturating_add(deficit_ns), Relaxed);
     }

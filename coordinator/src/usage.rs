@@ -127,7 +127,8 @@ impl Uses {
         let mut bytes = self.bytes;
 
         self.by_name.retain(|name, known| {
-            // Many may have been read at the same moment: half of the room is enough.
+            // Many metrics may share the time of their last read, and would all be forgotten. So
+            // stop as soon as the table is down to half of its size limit.
             let stays = known.last_s > until_s || bytes <= half;
             if !stays {
                 bytes -= name.len() + USE_BYTES;
@@ -144,7 +145,7 @@ impl Uses {
 }
 
 impl Usage {
-    /// The document for the KV.
+    /// Encodes the usage as the JSON document that is saved in the KV store.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("all keys are strings")

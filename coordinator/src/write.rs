@@ -86,7 +86,8 @@ pub struct Routed {
 }
 
 impl Routed {
-    /// Whether samples of known series may overwrite each other.
+    /// Whether two samples in this write have the same series and timestamp, so that one may
+    /// overwrite the other. With `has_deltas`, equal values count too, since they must be added up.
     #[must_use]
     pub fn has_conflicts(&self, has_deltas: bool) -> bool {
         self.splits().flat_map(|split| &split.shares).any(|share| share.has_conflicts(has_deltas))
@@ -237,7 +238,8 @@ impl Writer {
 
         let buffer = Arc::new(std::mem::take(&mut batch.buffer));
         let response = self.dispatch(to, Routed { buffer: Arc::clone(&buffer), ..routed }).await;
-        // A slow core of this node may still hold the buffer.
+        // A slow core of this node may still hold the buffer. Copy it then only if the batch may
+        // have to be sent again.
         batch.buffer = match (response.counts.retryable_count(), response.superseded_by) {
             (0, None) => Arc::try_unwrap(buffer).unwrap_or_default(),
             _ => Arc::unwrap_or_clone(buffer),
@@ -264,7 +266,9 @@ impl Writer {
         Some(routed)
     }
 
-    /// Routes a batch, which keeps its buffer; `None` as in [`Self::split`].
+    /// Decides which cores get each sample of a batch, and leaves the batch's buffer of labels in
+    /// place. `None` while there is no placement, or if the batch has no labels and a replica needs
+    /// them.
     fn route(&self, to: Destination, batch: &mut WriteBatch, naming: Naming) -> Option<Routed> {
         if let Some(routing) = self.tier_routing(to) {
             return self.split_with_tier((to, routing), batch, naming);
@@ -369,8 +373,9 @@ impl Writer {
     }
 
     /// Adapts the write path to a new `catalog`: takes over changed tenant limits, and frees the
-    /// routes of namespaces that are no longer stored. Hidden namespaces keep their routers, since
-    /// an eviction waits for a router's writes.
+    /// routes of namespaces that are no longer stored. A namespace that is hidden but still stored
+    /// keeps its router: the router tracks the writes in progress, which an eviction of series must
+    /// wait for.
     pub(crate) fn adopt_catalog(&self, catalog: &Catalog) {
         let before = self.node.catalog();
         if before.tenants != catalog.tenants {

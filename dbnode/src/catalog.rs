@@ -92,9 +92,10 @@ impl Catalog {
             // Both then get the same options.
             let default = namespaces.iter().filter(|n| n.resolution.is_none()).min_by_key(|n| n.id);
             let options = default.map(|n| n.options);
-            // Without a registered one, the implicit namespace takes the block size of the deleted
-            // namespace. If that namespace is recreated, a query reads both wherever their blocks
-            // overlap, so short blocks help.
+            // If no unaggregated namespace is registered, the implicit one takes the block size of
+            // the one that was last deleted. Should that be recreated, queries must read both
+            // namespaces wherever their blocks overlap, and a short block size keeps that overlap
+            // small.
             let deleted = numbers.deleted.iter().rfind(|deleted| !deleted.kind.is_aggregated);
             let block = deleted.map_or(IMPLICIT_BLOCK, |deleted| deleted.kind.block.max(BLOCK_MIN));
             let options = options.unwrap_or(StoreOptions { block, ..IMPLICIT_OPTIONS });

@@ -157,7 +157,8 @@ mod tests {
 
     const S: i64 = 1_000_000_000;
 
-    /// The time ten seconds after the other clocks showed `others_s`.
+    /// The cluster time on a node whose wall clock shows `own_s`, ten seconds after it read
+    /// `others_s` from the other nodes' clocks.
     fn time(own_s: i64, others_s: &[i64]) -> ClusterTime {
         let mut clocks = PeerClocks::default();
         for (node, wall_s) in others_s.iter().enumerate() {
@@ -194,7 +195,8 @@ mod tests {
         assert!(time(600, &[0, 0]).is_in_doubt());
         assert!(!time(10, &[0, 0]).is_in_doubt() && !time(10, &[600, 600]).is_in_doubt());
 
-        // The other nodes' clocks show that the machine was suspended, or that its clock is wrong.
+        // This node's clock has jumped to 600. A new reading of another clock ends the doubt: 600
+        // shows that the machine was suspended, and 10 that this node's clock is wrong.
         for others_s in [600, 10] {
             let at = Monotonic(10 * S as u64);
             let old = Monotonic(0);

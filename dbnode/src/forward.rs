@@ -241,9 +241,10 @@ impl LateSamples {
     /// `until_ns`, so that further samples for them are late. Windows after `now_ns` are always
     /// open, since forwarding discards progress that is ahead of the clock.
     ///
-    /// Setting the clock back reopens windows that may have been sent. If the clock reaches their
-    /// end again before a job has replaced the saved progress, they count as sent once more, and
-    /// new samples in them would be skipped. So the reopened time is marked late for all series.
+    /// If the clock is set back, say from 12:10 to 12:00, the windows in between reopen, although
+    /// the saved progress still says 12:10. Should the clock reach 12:10 again before a job has
+    /// replaced that progress, they would count as sent, and their new samples would be skipped. So
+    /// the reopened time is marked late for all series, which has it sent again.
     pub(crate) fn close(&mut self, until_ns: i64, now_ns: i64) {
         if now_ns < self.closed_ns && self.closed_ns != i64::MAX {
             let reopened = (now_ns, self.closed_ns.min(now_ns.saturating_add(HOUR_NS)));

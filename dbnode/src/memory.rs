@@ -278,8 +278,8 @@ impl Memory {
         self.is_full()
     }
 
-    /// Returns this core's free memory to the OS, unless it just did and usage has barely grown.
-    /// Returns whether it did.
+    /// Returns this core's free memory to the OS, unless that was done a moment ago and usage has
+    /// barely grown since. Returns false if it was skipped.
     pub fn collect(&self) -> bool {
         let now = time::now();
         let little = self.share(Share::AllocatorGrowth);
@@ -448,8 +448,9 @@ mod tests {
         assert_eq!(memory.rejected(), (1, 0));
     }
 
-    /// With a large memory limit, writes resume after a rejection only with more free memory than
-    /// the amount below which writes are delayed. A write must wait for that larger amount.
+    /// After a rejection, writes resume only once a certain amount of memory is free. With a large
+    /// memory limit, that is more than the amount below which writes are normally delayed. A write
+    /// must wait for the larger amount.
     #[test]
     fn a_write_waits_for_the_room_at_which_writes_resume() {
         const GIB: u64 = 1 << 30;

@@ -56,7 +56,8 @@ impl ReadRange {
         self
     }
 
-    /// The first and last instant to read at a resolution, starting no earlier than `from_ms`.
+    /// The first and last timestamp to read from a namespace with this resolution: the range plus
+    /// its margins, which are multiples of the resolution. It starts no earlier than `from_ms`.
     #[must_use]
     pub fn at(&self, resolution_ms: i64, from_ms: i64) -> (i64, i64) {
         let span = |times| Span::from_ms(resolution_ms.saturating_mul(times)).0;

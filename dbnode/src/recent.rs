@@ -120,7 +120,8 @@ struct PeriodCounter {
 impl PeriodCounter {
     /// Adds `count` to period `number`, and returns the period's total.
     fn add(&self, number: u64, count: u64) -> u64 {
-        // Numbers that are close to each other differ in the high bits of this product.
+        // The counter's high bits identify its period, and its low bits hold the count. Hash the
+        // period's number, so that nearby numbers differ in those high bits.
         let present = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) & !COUNT_MAX;
         let add = |before: u64| {
             let before = if before & !COUNT_MAX == present { before & COUNT_MAX } else { 0 };
@@ -191,7 +192,8 @@ impl RecentReads {
         }
 
         let lookback_ns = limit.lookback.0.max(1).unsigned_abs();
-        // Changing the lookback starts a new period.
+        // Number the periods of one lookback each. Add the lookback to the number, so that a change
+        // of that setting starts a new period, with a count of zero.
         let number = u64::try_from(now_ns / u128::from(lookback_ns)).unwrap_or(u64::MAX);
         let number = number.wrapping_add(lookback_ns);
         let current = recent.add(number, count);

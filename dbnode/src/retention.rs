@@ -203,8 +203,9 @@ impl Retentions {
         };
         let rules = rules.iter().enumerate().filter(move |(_, rule)| may_match(rule));
 
-        // After `tenants.label` has changed, the policy in force has the old label until the change
-        // is checked. Assume the shortest retention meanwhile.
+        // After the setting `tenants.label` has changed, the policy in force has the old label
+        // until the node has checked and applied the change. The tenant's retention cannot be
+        // looked up meanwhile, so assume the shortest.
         let is_other = !tenants.label.is_empty() && tenants.label != label;
         let own = if is_other {
             Class::Tenant(tenant, self.shortest())

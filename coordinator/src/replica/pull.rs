@@ -54,7 +54,8 @@ impl Replica {
         backlog: &Backlog,
         blocks: Blocks,
     ) -> Result<(), ReplicaError> {
-        // Deletions come first, or what the peer has deleted would look like a difference.
+        // Apply the peer's deletions here first. Otherwise samples that the peer has deleted, and
+        // this node still has, would look like a difference.
         self.cluster.take_deletions(&from.node.id).await?;
 
         // The peer may move samples from its disk to the bucket while they are being copied. So
@@ -70,9 +71,9 @@ impl Replica {
         let list = ListBlocks { with_hidden: blocks == Blocks::All, divides_periods: true };
         let held = self.call(from, list).await?.held;
 
-        // If retention rules downsample, also compare the samples that they hide. A missed write
-        // can change a downsampled value that was already computed, and the rule hides that write
-        // precisely because the downsampled value exists.
+        // If retention rules downsample, also compare the raw samples that they hide. A rule hides
+        // old raw samples once their downsampled value exists. But if this core has missed one of
+        // those samples, that value may be wrong and must be recomputed.
         let downsamples =
             self.node.catalog().retentions.as_ref().is_some_and(|all| all.downsamples());
         let series = if downsamples && !backlog.is_everything { Blocks::All } else { blocks };
@@ -148,7 +149,8 @@ impl Replica {
         Ok(theirs)
     }
 
-    /// Stores what only the peer has in some shards. Returns how many series differed.
+    /// Copies from the peer the samples of `period` that this core lacks, in the shards whose
+    /// checksums are `differing`. Returns how many series differed.
     pub(super) async fn pull(
         &self,
         from: &PeerCore,
@@ -200,8 +202,9 @@ impl Replica {
             Origin::Copy
         };
 
-        // Forwarding reads from a majority. So if writes need a majority too, it has already seen
-        // these samples on another replica.
+        // Forwarding to remote write targets reads from a majority of the replicas. If writes need
+        // a majority too, the two overlap, so forwarding finds these samples on another replica and
+        // they need not be sent again.
         let is_majority =
             matches!(self.cluster.levels().write, WriteLevel::Majority | WriteLevel::All);
         let is_forwarded = is_majority || origin == Origin::Copy;
@@ -248,7 +251,8 @@ impl Replica {
         );
     }
 
-    /// Waits until `bytes`, whose transfer began at `begun`, are within the node's rate.
+    /// Throttles transfers between replicas: sleeps until the transfer of `bytes`, which began at
+    /// `begun`, no longer exceeds the node's limit on bytes per second.
     pub(super) async fn pace(&self, bytes: u64, begun: Monotonic) -> Result<(), ReplicaError> {
         if let Some(nanos) = bytes.saturating_mul(1_000_000_000).checked_div(self.rate_max.get()) {
             let pace = |reply| ReplicaMessage::Pace(begun, Duration::from_nanos(nanos), reply);

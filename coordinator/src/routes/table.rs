@@ -226,7 +226,8 @@ impl RouteTable {
         self.width
     }
 
-    /// About how many times the table has [`REJECTED`] in place of a core's number for a series.
+    /// About how many cells of the table are marked [`REJECTED`]: their series was rejected, and so
+    /// has no ordinal (a core's number for a stored series).
     pub(crate) fn rejected(&self) -> usize {
         self.counts.rejected.load(Relaxed).try_into().unwrap_or(0)
     }
@@ -280,8 +281,9 @@ impl RouteTable {
         self.counts.beyond_limits.load(Relaxed)
     }
 
-    /// Finds the entry with `key`. It first tries the entry that followed `previous` last time, and
-    /// updates that guess if it was wrong.
+    /// Finds the entry with `key`, where `previous` is the entry of the preceding sample. Clients
+    /// send their series in the same order each time, so it first tries the entry that followed
+    /// `previous` last time, and updates that guess if it was wrong.
     #[inline(always)]
     pub(crate) fn follow(&self, previous: u32, key: Fingerprint) -> Option<u32> {
         let next = self.entries.get(previous as usize).map_or(NONE, |one| one.next.load(Relaxed));
@@ -340,8 +342,9 @@ impl RouteTable {
         std::hint::black_box(first_places.fold(0, |all, place| all | place.load(Relaxed)));
     }
 
-    /// Adds an entry as the successor of entry `previous`. Cores that add the same key together get
-    /// the same entry. `None` if the table is full.
+    /// Adds an entry for `key`, and remembers it as the one that is likely to be looked up after
+    /// entry `previous`. Cores that add the same key concurrently get the same entry. `None` if the
+    /// table is full.
     pub(crate) fn add(&self, previous: u32, key: Fingerprint, hash: u32) -> Option<u32> {
         if self.len() == self.entries.len() {
             return None;

@@ -33,7 +33,8 @@ pub(super) fn add_up(batch: &mut WriteBatch) {
 /// The groups of deltas that share a series and a time, each as a list of indexes into the batch.
 fn groups_of(batch: &WriteBatch) -> Vec<Vec<usize>> {
     let mut groups: Vec<Vec<usize>> = Vec::new();
-    // The first position of each key, and the number of its group if it has one.
+    // For each series and time: the index of its first sample, and its index in `groups` once a
+    // second sample has been seen.
     let mut known = HashMap::new();
 
     for (at, (sample, extra)) in batch.samples.iter().enumerate() {

@@ -38,19 +38,21 @@ struct ReplicaWrite {
 }
 
 impl ReplicaWrite {
-    /// The replica, which must have a share.
+    /// The node that this write goes to. `shares`, the samples for each of its cores, must not be
+    /// empty.
     fn member(&self) -> &Member {
         let slot = self.layout.slots[usize::from(self.shares[0].0)];
         &self.layout.members[usize::from(slot.node)]
     }
 }
 
-/// The buffer for a share. It cannot be reused while another core holds it.
+/// The batch's buffer if the samples for one core (`share`) point into it, and otherwise an empty
+/// one. The buffer cannot be reused while another core holds it.
 fn buffer_for(share: &Share, buffer: &Arc<Vec<u8>>) -> Arc<Vec<u8>> {
     if share.needs_buffer() { Arc::clone(buffer) } else { Arc::default() }
 }
 
-/// The response of a core that did not store its share.
+/// The response for a core that did not store its part of a write.
 fn failure(why: impl Into<String>) -> WriteResponse {
     let mut response = WriteResponse::default();
     response.counts.fail(why);
@@ -66,7 +68,8 @@ fn add(total: &mut WriteResponse, response: WriteResponse) {
 }
 
 impl Writer {
-    /// Has every replica store its shares, and waits until enough of them have.
+    /// Sends every replica its part of a routed write, and waits until enough replicas have stored
+    /// it.
     pub(super) async fn dispatch(
         self: &Rc<Self>,
         to: Destination,
@@ -79,7 +82,8 @@ impl Writer {
         }
     }
 
-    /// Has the replicas of one side store their shares.
+    /// Has the replicas in `split`, which are either storage nodes or nodes of the aggregator tier,
+    /// store their parts of a write.
     pub(super) async fn dispatch_split(
         self: &Rc<Self>,
         to: Destination,
@@ -118,7 +122,8 @@ impl Writer {
         let layout = Rc::clone(&split.layout);
         let levels = cluster.levels();
 
-        // Running sums continue from what a majority has, whatever level clients write at.
+        // Downsampled values need a majority, whatever level clients write at. A running sum
+        // continues from its last stored value, which is read from a majority.
         let level = match to.origin {
             Origin::Windows => WriteLevel::Majority,
             _ => cluster.write_level(&layout),
@@ -183,7 +188,9 @@ impl Writer {
                     writer.write_remote(&cluster, write).await
                 };
 
-                // A replica that has lost samples waits only this long for writes in progress.
+                // Do not count an acknowledgment that comes after the timeout. A replica that has
+                // lost samples waits only that long for writes in progress, before it copies what
+                // its peers have.
                 if response.panicked.is_none() && time::now() > deadline {
                     response = failure(TOO_LATE);
                 }
@@ -199,7 +206,7 @@ impl Writer {
         }
     }
 
-    /// Stores the shares of this node's cores.
+    /// Has each core of this node store its part of a write, and adds up their responses.
     async fn write_local(self: &Rc<Self>, write: ReplicaWrite) -> WriteResponse {
         let ReplicaWrite { to, layout, shares, buffer } = write;
         let count = shares.len();
@@ -238,7 +245,8 @@ impl Writer {
         }
 
         for (slot, unresolved, response) in pending {
-            // The process is about to exit, and must first save the request's body.
+            // After a panic, do not wait for the other cores. The process is about to exit, and the
+            // caller must first save the body of the request that caused the panic.
             if total.panicked.is_some() {
                 break;
             }
@@ -250,7 +258,8 @@ impl Writer {
         total
     }
 
-    /// Sends a peer its shares: in one request, unless they are large.
+    /// Sends a peer the parts of a write for its cores: all in one request, or one request for each
+    /// core if the write is large.
     async fn write_remote(
         self: &Rc<Self>,
         cluster: &Rc<Cluster>,
@@ -297,7 +306,8 @@ impl Writer {
         }
     }
 
-    /// Sends shares in one request, and learns the ordinals in the response.
+    /// Sends a peer the parts of a write for its cores in one request. Caches the series numbers
+    /// (ordinals) in the response, which later writes send in place of labels.
     async fn write_request(&self, cluster: &Cluster, write: ReplicaWrite) -> WriteResponse {
         let member = write.member().clone();
         let ReplicaWrite { to, layout, shares, buffer } = write;
@@ -335,7 +345,8 @@ impl Writer {
                     self.learn(to, &layout, (slot, round), &unresolved, &response);
                     add(&mut total, response);
                 }
-                // The ordinals were stale, so the samples were not read.
+                // The peer's core has evicted series, so the series numbers (ordinals) in the
+                // request were stale and it has stored nothing. Forget the cached ones.
                 None => {
                     let key = (to.namespace, layout.side);
                     if let Some(router) = self.routers.borrow_mut().get_mut(&key)
@@ -366,7 +377,8 @@ impl Writer {
     }
 }
 
-/// Groups the shares by member. `headers` has one for each slot, or none at all.
+/// Groups the parts of a write, one for each core, by the node that they go to. `headers` has one
+/// for each core of the layout, or is empty.
 fn by_replica(
     to: Destination,
     Split { layout, shares, .. }: Split,

@@ -76,14 +76,14 @@ impl Drop for ShareSender<'_> {
 }
 
 impl Writer {
-    /// Whether this inbox holds shares back so that they share a sync. On a node with one or two
-    /// cores, the commit log does that instead.
+    /// Whether a core's inbox holds incoming writes back briefly, so that one sync of the commit
+    /// log covers several. On a node with one or two cores, the commit log does that instead.
     pub(super) fn gathers_shares(&self) -> bool {
         !self.node.log().options().gathers_requests()
     }
 
-    /// A sender for a write that has `count` shares for this node. With `may_wait_until`, the write
-    /// may be deferred until then to save syncs.
+    /// A sender for a write that goes to `count` cores of this node. With `may_wait_until`, the
+    /// write may be deferred until then to save syncs.
     pub(super) fn share_sender(
         self: &Rc<Self>,
         count: usize,
@@ -112,7 +112,7 @@ impl Writer {
         }
     }
 
-    /// Stores the shares that arrive; never returns.
+    /// Stores this core's parts of writes (shares) as they arrive in its inbox; never returns.
     pub(crate) async fn serve_shares(self: Rc<Self>) {
         let cores = self.shares.peers().len() as u32;
         let mut jobs = Vec::new();
@@ -134,9 +134,10 @@ impl Writer {
             let node = Rc::clone(&self.node);
             let _ = spawn_join(async move { node.synced().await }).await;
 
-            // The next batch should have a share from each client that was just served, and the
-            // shares that arrived during the sync. Only writes to most cores are counted, since the
-            // next write of any other client may not reach this core.
+            // Estimate how many writes to wait for before the next sync: one from each client that
+            // was just served, plus those that arrived during this sync. Only writes that go to
+            // most cores (`wide`) are counted, since the next write of any other client may not
+            // reach this core.
             let now = time::now();
             expected = SHARES_AT_ONCE.min(wide + self.shares.backlog() * wide / count);
             until = now.plus(WAIT_MAX.min(now.since(begun) * cores / CORES_PER_WAIT));
@@ -169,8 +170,9 @@ impl Writer {
         WriteAck::new(round, Some(cluster.store_share(job, header).await))
     }
 
-    /// Waits until this core has joined the cluster, which another core has done already. A share
-    /// must not be stored earlier: it would be missing from the journal that reads rely on.
+    /// Waits until this core has joined the cluster, which another core has done already. Samples
+    /// must not be stored earlier: they would be missing from the journal, the list of recent
+    /// writes by which reads tell whether replicas differ.
     async fn joined(&self) -> &Cluster {
         loop {
             match self.cluster.get() {
@@ -180,8 +182,8 @@ impl Writer {
         }
     }
 
-    /// Has the cores of this node store the shares that another node has sent. Returns their
-    /// acknowledgments in the same order.
+    /// Has the cores of this node store the parts of a write (`shares`) that another node has sent.
+    /// Returns their acknowledgments in the same order.
     pub(crate) async fn store_for_peer(
         self: &Rc<Self>,
         shares: Vec<CoreShare>,

@@ -118,7 +118,7 @@ impl Protocol for Plain {
 
 impl Writer {
     /// Stores the samples of a client. `batch` is empty afterwards, and keeps its memory. The inner
-    /// error is as in [`Ingest::finish`].
+    /// error means that storing has panicked, so the caller must end the process.
     ///
     /// # Errors
     /// As for [`Self::admit`].
@@ -184,7 +184,8 @@ impl Ingest<'_> {
         self.to
     }
 
-    /// The tenants whose samples were removed for their rate, each with the number of those.
+    /// The tenants that exceeded their rate limit in this write, each with the number of its
+    /// samples that were removed for that reason.
     #[must_use]
     pub fn throttled(&self) -> Vec<(ThrottledTenant, u64)> {
         self.tenants.as_ref().map(|tenants| tenants.throttled()).unwrap_or_default()
@@ -204,14 +205,16 @@ impl Ingest<'_> {
         }
         self.writer.rewriter.note_removed(removed);
 
-        // Removed samples count as written only for the sender.
+        // Samples that were dropped on purpose, as by relabeling, are reported to the sender as
+        // written, but do not count as written in the node's metrics.
         let mut counts = response.counts;
         let written = counts.accepted;
         let unstored = removed.not_elected + removed.dropped + removed.imported.discarded;
         counts.accepted = written.saturating_sub(unstored);
         self.writer.stats.borrow_mut().write(&counts, time::now().since(self.begun));
 
-        // A tenant at its limit is no failure of the node, and so has counters of its own.
+        // Add the samples that tenant limits have rejected only now, after the node's metrics are
+        // updated. They are no failure of the node, and have counters of their own.
         if let Some(tenants) = self.tenants {
             tenants.finish(&mut counts);
         }

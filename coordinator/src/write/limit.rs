@@ -66,7 +66,7 @@ pub(super) struct TenantWrite {
 }
 
 impl TenantWrite {
-    /// `None` if the node does not distinguish tenants.
+    /// Starts applying tenant limits to a write. `None` if the node does not distinguish tenants.
     pub(super) fn begin(
         writer: &Rc<Writer>,
         to: Destination,

@@ -196,9 +196,9 @@ impl Split {
         touched
     }
 
-    /// Call this after [`Share::reject`] has removed all samples for some core. It removes from
-    /// `hashes` the sets of replicas that include such a core, so that the write does not wait for
-    /// their quorum.
+    /// Call this after [`Share::reject`] has removed all samples for some core. `hashes` has one
+    /// series hash for each set of replicas whose quorum the write waits for. This removes the sets
+    /// that include such a core, since nothing is written to them any more.
     pub(super) fn drop_untouched_groups(&mut self) {
         let is_emptied = |slot: u16| {
             let share = self.shares.get(usize::from(slot));
@@ -489,10 +489,10 @@ impl Router {
         self.slots[slot].tag.unwrap_or(Tag::UNKNOWN)
     }
 
-    /// Shares with the other local cores how often a peer's core (`slot`) has evicted series (its
-    /// round), or takes their value if this core knows none. The round is stored in place of a
-    /// series number, in the table entry for that slot's round 0. An outdated round is harmless:
-    /// the peer then rejects the write.
+    /// Tells the other local cores how often a peer's core (`slot`) has evicted series (its round),
+    /// or takes their value if this core knows none. They share it through the route table, in a
+    /// special entry for that slot, in the cell that normally holds a series number. An outdated
+    /// round is harmless: the peer then rejects the write.
     fn share_round(&mut self, table: &mut Arc<RouteTable>, slot: usize) {
         let Some(entry) = self.round_entry(table, slot, 0) else { return };
         let tag = Tag::of_entry(entry);

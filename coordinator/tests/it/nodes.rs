@@ -360,7 +360,7 @@ pub(crate) fn labels(number: usize) -> Labels {
     Labels::from_pairs([("__name__", "up"), ("pod", pod.as_str())]).unwrap()
 }
 
-/// Now, in whole seconds.
+/// The current time in milliseconds, rounded down to a whole second.
 pub(crate) fn now_ms() -> i64 {
     time::wall_ns() / 1_000_000_000 * 1000
 }

@@ -84,8 +84,9 @@ impl Catalog {
         StoreOptions { retention, ..own }
     }
 
-    /// The options of a namespace's store. A longer retention in the configuration counts before it
-    /// is in force, so that samples which it will cover are not deleted meanwhile.
+    /// The options of a namespace's store. If the configuration asks for a longer retention that is
+    /// not in force yet, the store already uses it, so that samples which it will cover are not
+    /// deleted meanwhile.
     pub(super) fn store_options(&self, namespace: &Namespace) -> StoreOptions {
         let mut options = self.write_options(namespace);
         if let Some(wanted) = self.retentions_in(namespace.id).and(self.wanted_retention.as_ref()) {

@@ -334,9 +334,9 @@ impl WindowBuilder<'_> {
             let at = self.windows.binary_search_by_key(&end_ns, |window| window.0).ok();
             let value_of = |aggregation| self.windows[at?].1.value(aggregation);
             let is_expired = end_ns - job.resolution.0 < cutoff_ns;
-            // A stored sum of deltas may only fall if samples were deleted or are negative.
-            // `has_losses` does not count for expired windows: after a restart it is set for all
-            // changed series.
+            // A recomputed sum of deltas may lack expired samples. So it may lower the stored sum
+            // only if samples were deleted or are negative. `has_losses` is no proof of a deletion
+            // in an expired window: after a restart it is set for all changed series.
             let may_fall = || has_losses && !is_expired || value_of(Aggregation::Min) < Some(0.0);
             match value_of(aggregation) {
                 Some(sum) if self.may_lack_samples && is_delta(labels) && !may_fall() => {

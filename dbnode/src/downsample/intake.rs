@@ -280,8 +280,8 @@ impl Downsampler {
     /// Finds the downsampler's entry for a sample whose series number in storage the downsampler
     /// does not know.
     ///
-    /// If the series has not been matched against the rules yet, the sample is a native histogram.
-    /// The series is matched only if the histogram is late, since it may then replace a float that
+    /// Only a native histogram can get here before its series has been matched against the rules.
+    /// The series is then matched only if the histogram is late, since it may replace a float that
     /// was downsampled before the node started.
     #[cold]
     fn find_for(

@@ -37,9 +37,10 @@ pub(crate) const fn may_end_window(ts_ns: i64) -> bool {
     ts_ns.rem_euclid(NS_PER_S) < NS_PER_MS
 }
 
-/// The earliest time whose window a written sample may count in. A sample with delta temporality in
-/// the first millisecond of a second may count in the millisecond before. Deltas are recognized by
-/// their nanoseconds, which other samples do not have.
+/// The earliest time at which a sample with this timestamp may be counted for downsampling. That is
+/// `ts_ns`, except that a sample with delta temporality in the first millisecond of a second may
+/// count one millisecond earlier, in the previous window. Deltas are recognized by the nanoseconds
+/// in their timestamps, which other samples do not have.
 #[inline]
 pub(crate) const fn earliest_counted_ns(ts_ns: i64) -> i64 {
     let is_at_end = may_end_window(ts_ns) && ts_ns % NS_PER_S != 0;
@@ -220,13 +221,14 @@ impl WindowJob {
         (self.before(far_ns, INCREASES_REMEMBER_NS), far_ns - 1)
     }
 
-    /// Removes the first windows from the job if their samples have expired, or if they are from
-    /// before this node took over downsampling, when that moved between the storage nodes and the
-    /// dedicated aggregators.
+    /// Removes the job's earliest windows if their samples have expired. If downsampling has moved
+    /// between the storage nodes and the dedicated aggregators, also removes the windows from
+    /// before this node took it over.
     pub fn keep_to(&mut self, config: &Downsampling, now_ns: i64) {
         let mut kept = config.kept_windows(self.resolution, config.recomputed_for(), now_ns);
         if !self.is_recompute {
-            // A window that is longer than the retention still gets a value, from its summaries.
+            // In the first computation, a window that is longer than the retention still gets a
+            // value, from its aggregates in memory.
             kept.raw_ns = kept.raw_ns.min(self.last_ns);
             kept.dropped_ns = kept.dropped_ns.min(self.last_ns);
             kept.rollups_ns =

@@ -265,9 +265,9 @@ impl DirtyWindows {
         due.map(|(key, _)| *key).into_iter().chain(self.long.iter().map(long)).min()
     }
 
-    /// Takes the batch of windows `key` for recomputation. That includes the batch's part of the
-    /// longer spans that are to be recomputed for all series and begin in it. The caller must then
-    /// call [`Self::end`] or [`Self::give_back`].
+    /// Takes the batch of consecutive windows `key` for recomputation. If a long time span that is
+    /// to be recomputed for all series (`self.long`) begins in the batch, its part within the batch
+    /// is taken too. The caller must then call [`Self::end`] or [`Self::give_back`].
     pub(super) fn take(&mut self, key: RangeKey, resolution_ns: i64, closed_ns: i64) {
         self.give_back();
         let next_ns = key.start_ns.saturating_add(resolution_ns * (WINDOWS_AT_ONCE + 1));
@@ -323,8 +323,9 @@ impl DirtyWindows {
             }
         }
 
-        // Windows that are dirty for all series stay dirty too. If they came from a long span,
-        // `take` has left its remainder in the list, and the two are merged.
+        // The remaining windows that had to be recomputed for all series are marked again too. If
+        // they came from a span in `self.long`, `take` has left the rest of that span there, and
+        // the two are merged.
         if let Some(left) = range.every.and_then(|every| every.from(next_ns)) {
             self.mark_all_dirty(key.level, resolution_ns, left);
         }
@@ -383,7 +384,8 @@ impl DirtyWindows {
     pub(super) fn forget(&mut self, slot: u32) {
         let word = slot as usize / 64;
         let bit = 1 << (slot % 64);
-        // Many slots are freed at a time, and few of them are dirty.
+        // Check the bitmap first: many series are freed at a time, and few of them have windows to
+        // recompute.
         let Some(word) = self.slots.get_mut(word).filter(|word| **word & bit != 0) else { return };
         *word &= !bit;
 
@@ -497,8 +499,9 @@ impl DirtyWindows {
         self.saved = saved;
     }
 
-    /// From now on, saves the series whose windows must be recomputed by their labels, unless there
-    /// are too many. Otherwise only time spans are saved, which apply to all series.
+    /// Changes how pending recomputations are saved on disk from now on: with the labels of each
+    /// changed series, unless there are too many. By default only time spans are saved, which a
+    /// restart recomputes for all series.
     pub(super) fn name_series(&mut self) {
         self.names_series = self.series <= NAMED_MAX;
         self.changes += u64::from(!self.is_empty());

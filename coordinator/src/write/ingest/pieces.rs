@@ -16,7 +16,8 @@ const PIECE_LABEL_BYTES_MAX: usize = 4 << 20;
 const FLUSH_BYTES_PER_SERIES: usize = 128;
 
 impl Ingest<'_> {
-    /// Whether a batch with labels is for [`Self::write_in_pieces`].
+    /// Whether a batch with labels is too large for one write, and must be stored by
+    /// [`Self::write_in_pieces`].
     #[must_use]
     pub(super) fn is_large(batch: &WriteBatch) -> bool {
         let count = batch.samples.len();
@@ -24,15 +25,18 @@ impl Ingest<'_> {
         may_be && end_of_piece(batch, 0) < count
     }
 
-    /// Stores a large batch. It ends at the first piece that the sender has to retry.
+    /// Stores a large batch as several consecutive writes (pieces). After the first one that fails
+    /// with a retryable error, the remaining samples are not written and count as failed too.
     pub(super) async fn write_in_pieces(&self, batch: &WriteBatch) -> WriteResponse {
         let budget = self.writer.shared.storage.memory.budget();
-        // Otherwise one request fills the memory with series before a flush has made room.
+        // Reserve the memory that flushing the written series will need. Otherwise one request
+        // could fill the memory with series before a flush has made room.
         let mut for_flush = budget.for_large_write();
         let mut response = WriteResponse::default();
         let mut piece = WriteBatch::default();
         let mut begin = 0;
-        // A piece is worth its syncs, and would only wait for the next one.
+        // Do not defer these writes to share a disk sync with others. Each is large enough to
+        // justify its own sync, and deferring it would only delay the rest of the batch.
         let to = Destination { may_wait_until: None, ..self.to };
 
         while begin < batch.samples.len() && response.panicked.is_none() {
@@ -68,13 +72,14 @@ impl Ingest<'_> {
     }
 }
 
-/// About how much memory a flush needs for a piece.
+/// About how much memory a flush needs for the series in `piece`, a part of a large batch.
 fn flush_bytes(piece: &WriteBatch) -> u64 {
     let series = piece.samples.as_slice().chunk_by(|a, b| a.series == b.series).count();
     (series * FLUSH_BYTES_PER_SERIES + piece.buffer.len()) as u64
 }
 
-/// Where the piece ends that has at least the sample at `begin`.
+/// The exclusive end of the next part of a large batch to write, which starts at index `begin`. The
+/// part stays within the size limits, but has at least one sample.
 fn end_of_piece(batch: &WriteBatch, begin: usize) -> usize {
     let rest = &batch.samples.as_slice()[begin..];
     let runs = rest[..rest.len().min(PIECE_SAMPLES_MAX)].chunk_by(|a, b| a.series == b.series);

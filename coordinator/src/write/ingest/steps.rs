@@ -36,7 +36,8 @@ pub enum NeedsLabels {
 pub trait Protocol {
     type Error;
 
-    /// Whether [`Self::deduplicate`] wants the labels of this write.
+    /// Whether [`Self::deduplicate`] needs to see the labels of this write, so that hashes of the
+    /// labels are not enough.
     fn inspects(&self, _rewrite: &Rewrite<'_>, _senders: &[Sender]) -> bool {
         false
     }
@@ -52,7 +53,8 @@ pub trait Protocol {
         Ok(rewritten.retain(batch, None))
     }
 
-    /// Removes the samples that would undo a deletion, from a batch with labels.
+    /// Removes from a batch with labels the samples that would bring deleted data back, as when
+    /// another site sends its backlog after a deletion.
     fn remove_deleted(&self, _batch: &mut WriteBatch) -> RejectedSamples {
         RejectedSamples::default()
     }
@@ -90,7 +92,8 @@ impl Stored {
 }
 
 impl Ingest<'_> {
-    /// Whether [`Self::store_known`] cannot succeed, whatever the batch.
+    /// Whether this write must be decoded with its labels in any case, because
+    /// [`Self::store_known`] could not store it by their hashes.
     #[must_use]
     pub fn needs_labels(&self) -> bool {
         let has_rules = || {
@@ -169,14 +172,16 @@ impl Ingest<'_> {
             deltas::add_up(batch);
         }
 
-        // Samples with labels are validated when they are written.
+        // A batch with labels is validated later, when it is written. One without labels is checked
+        // now, since an error would have to name the series.
         if has_labels {
             removed.rejected.bad += protocol.remove_deleted(batch);
         } else if !self.writer.accepts_all(self.to, batch) {
             return Ok(Err(NeedsLabels::InvalidSamples));
         }
 
-        // Last, so that dropped samples cost a tenant nothing.
+        // Apply tenant limits after all other removals, so that dropped samples do not count
+        // against them.
         if let Some(tenants) = &self.tenants {
             if has_labels {
                 tenants.limit_labeled(batch).await;
@@ -232,7 +237,8 @@ impl Ingest<'_> {
     }
 
     /// Takes the exemplars out of a batch and starts storing them, so that one sync of the commit
-    /// log covers them and the samples. The future has their number. Aggregated series have none.
+    /// log covers them and the samples. The future returns how many were stored. A write that goes
+    /// only to aggregated namespaces stores no exemplars.
     fn store_exemplars(&self, batch: &mut WriteBatch) -> impl Future<Output = u64> + use<> {
         let exemplars = batch.exemplars.take();
         let namespace = self.to.namespace;

@@ -257,7 +257,7 @@ fn ordinals_reported_after_a_reset_are_ignored() {
     let samples = shares[0].samples.whole();
     let reported = cores.stores[0].write(samples, &request.buffer, &mut Payload::default()).learned;
     assert!(reported.len() > 100);
-    // As when the namespace is deleted between a message and its response.
+    // Clear the routes between a write and its response, as a deletion of the namespace does.
     let router = &mut cores.router;
     router.routes.clear(|_| true);
     learn(router, 0, &shares[0], &reported);

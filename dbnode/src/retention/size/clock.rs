@@ -28,7 +28,8 @@ impl SteadyClock {
         Self { trusted_ns: now_ns, candidate_ns: now_ns, period_ns: 0 }
     }
 
-    /// The clock after `uptime` more, when the wall clock shows `wall_ns`.
+    /// The state of this clock after the node has run for a further `uptime`, at the end of which
+    /// the wall clock shows `wall_ns`.
     #[must_use]
     pub fn advanced(self, uptime: Duration, wall_ns: i64) -> Self {
         let uptime_ns = i64::try_from(uptime.as_nanos()).unwrap_or(i64::MAX);
@@ -67,7 +68,8 @@ mod tests {
     const MINUTE_NS: i64 = MINUTE.as_nanos() as i64;
     const DAY_NS: i64 = 1440 * MINUTE_NS;
 
-    /// The error of the clock in each minute of five hours, given that of the wall clock.
+    /// How far a `SteadyClock` is off in each minute of five hours, if the wall clock is off by
+    /// `wall_error_ns(minute)`.
     fn errors_ns(wall_error_ns: impl Fn(i64) -> i64) -> Vec<i64> {
         let mut clock = SteadyClock::new(0);
         let error_ns = |minute: i64| {
