@@ -22,7 +22,8 @@ impl ReadHandler {
         let start_ms = call.end_ms.saturating_sub(lookback_ms);
         let end_ms = call.end_ms;
 
-        // Unlike other endpoints of Prometheus, this one takes `{job=~".*"}`.
+        // Unlike Prometheus' other endpoints, `/federate` accepts a selector whose matchers all
+        // match the empty value, such as `{job=~".*"}`.
         let mut requests = Vec::new();
         for text in &call.selectors {
             let matchers = parse_any_selector(text)

@@ -199,7 +199,8 @@ impl ReadHandler {
         self.on_storage(call, None, json.content_type(), work).await.map_err(reject)
     }
 
-    /// Runs `work` within the limits of the request and of its endpoint. Its result is the body.
+    /// Runs `work` on Graphite's view of the storage, within the request's limits, or else those
+    /// configured for its endpoint. The bytes that `work` returns are the body of the response.
     async fn on_storage(
         &self,
         call: &GraphiteCall,
@@ -244,8 +245,9 @@ fn reply(content_type: &'static str, body: Vec<u8>) -> Reply {
     Reply::Graphite { content_type, body, notes: Notes::default() }
 }
 
-/// The name that a series with this path and these tags has in results. Carbon sends such paths to
-/// have their tags indexed, which here happens when their first sample is stored.
+/// The name that query results use for the series with the tagged `path`, such as `a.b;tag=value`.
+/// Carbon sends such paths to have their tags indexed. No indexing is needed here, since tags are
+/// indexed when the series' first sample is stored.
 fn canonical_name(path: &str) -> Result<Value, ApiError> {
     let invalid = |why| ApiError::bad_data(format!("invalid 'path': {}: {why}", quote(path)));
     canonical_path(path).map(Value::String).map_err(invalid)

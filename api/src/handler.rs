@@ -245,7 +245,8 @@ impl Handler for HttpHandler {
     }
 
     fn complete(&self, response: &mut Response) {
-        // Without a code, clients would take the node for one of an earlier release.
+        // Earlier releases send no error code header, so a client would take an error without one
+        // for the response of such a release.
         if response.status >= 400 && response.header(ErrorCode::HEADER).is_none() {
             response.push_header(ErrorCode::HEADER, ErrorCode::Other.name());
         }

@@ -75,7 +75,8 @@ pub(crate) struct BodySize {
 }
 
 impl BodySize {
-    /// Adds rows that are about to be stored, and fails if they do not fit.
+    /// Adds `rows`, which an import is about to store, to the estimate of its size on disk. Fails
+    /// if the import no longer fits within `retentionSize`.
     pub(crate) async fn admit(
         &mut self,
         core: &Context,

@@ -163,7 +163,8 @@ impl CallHandler {
         Ok(())
     }
 
-    /// Handles a call that reads series. Meanwhile it is listed, and can be canceled.
+    /// Handles a call that reads series. While it runs, it is in the list of running queries, and
+    /// can be canceled.
     async fn read(
         &self,
         call: Call,
@@ -282,7 +283,8 @@ impl CallHandler {
     }
 
     async fn ruler(&self, call: RulerCall) -> Result<Reply, ApiError> {
-        // A mistake in the jobs must not keep the rules from being reloaded.
+        // Report a failed reload of the scrape jobs only at the end, so that the rules are reloaded
+        // anyway.
         let mut jobs = Ok(false);
         if matches!(call.action, RulerAction::Reload) {
             jobs = self.core.call_first_core(|reply| ScrapeMessage::Reload(reply).into()).await?;
@@ -310,7 +312,8 @@ impl CallHandler {
         &self.core.problems
     }
 
-    /// Rejects a readiness probe unless the node can serve reads or writes.
+    /// Rejects a readiness probe if the node is stopping, or cannot serve what the probe asks
+    /// about: `reads`, `writes` or both.
     fn admit_ready(&self, reads: bool, writes: bool) -> Result<(), ApiError> {
         if self.lifecycle.is_stopping() {
             return Err(reject(m3_coordinator::CoordinatorError::Stopping));

@@ -246,7 +246,7 @@ fn push_file(out: &mut String, file: &FileSummary) {
     let mut object = Object::begin(out);
     object.text("ulid", &file.name);
 
-    // Prometheus' blocks end where the next begin.
+    // A Prometheus block's `maxTime` is exclusive, so add 1 ms to the file's last time.
     object.plain("minTime", first_ns / NS_PER_MS).plain("maxTime", last_ns / NS_PER_MS + 1);
 
     let mut stats = Object::begin(object.key("stats"));

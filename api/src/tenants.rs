@@ -37,7 +37,8 @@ impl StatusHandler {
         });
         names.sort_by_cached_key(|name| Reverse(usage.led.get(name).map(|of| of.active_series)));
 
-        // A further restriction may hide some of the tenant's metrics.
+        // One matcher is the tenant's own label. Further matchers may hide some of the tenant's
+        // metrics from the caller, so then no metric names are shown.
         let shows_metrics = caller.restriction.as_ref().is_none_or(|of| of.matchers.len() == 1);
         let mut rows = Vec::new();
         for some in names.chunks(ROWS_AT_ONCE) {
@@ -60,7 +61,8 @@ impl StatusHandler {
         });
         status["tenants"] = Value::Array(rows);
 
-        // The errors of the file may name other tenants.
+        // Show the problems only to a caller that is no tenant, since errors in the file of tenant
+        // limits may name other tenants.
         if caller.tenants.is_none() {
             let all = problems::merged(cores.iter().flat_map(|core| &core.problems));
             let texts = [Topic::Tenants, Topic::Retention].map(|of| problems::texts(&all, of));
@@ -102,7 +104,8 @@ impl StatusHandler {
     }
 }
 
-/// The tenants of a status request that has asked for `name`; `None` is all.
+/// The tenants whose status is shown to `caller`, who may have asked for the tenant `name` only.
+/// `None` means all tenants. Fails if the caller may not see what it asked for.
 fn visible_tenants(caller: &Caller, name: Option<String>) -> Result<Option<Vec<String>>, ApiError> {
     match (&caller.tenants, name) {
         (None, name) if caller.restriction.is_none() => Ok(name.map(|name| vec![name])),
@@ -116,13 +119,14 @@ fn visible_tenants(caller: &Caller, name: Option<String>) -> Result<Option<Vec<S
     }
 }
 
-/// An object with the keys of limits. Whole numbers have no fraction.
+/// A JSON object that maps the name of each limit to its value. Whole numbers are written without a
+/// fraction.
 fn figures(all: impl Iterator<Item = (&'static str, f64)>) -> Value {
     let number = |value: f64| if value.fract() == 0.0 { json!(value as u64) } else { json!(value) };
     all.map(|(key, value)| (key, number(value))).collect()
 }
 
-/// What explains a tenant's figures.
+/// Remarks for the status that explain a tenant's usage figures, such as why they exceed a limit.
 fn notes(usage: &TenantUsage, limits: &TenantLimits) -> Vec<&'static str> {
     let largest = usage.largest_metrics.first().map_or(0, |(_, series)| *series);
     let is_above = |limit, figure| limits.count(limit).is_some_and(|most| figure > most);

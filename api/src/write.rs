@@ -356,7 +356,8 @@ impl HttpWrite<'_> {
         }
     }
 
-    /// Stores a body without decoding its labels, if all its series are known.
+    /// Stores a body without decoding its labels, which works only if all its series have been
+    /// written before. `None` if the caller has to decode the body in full.
     async fn store_known(&self, body: &[u8]) -> Result<Option<Stored>, ApiError> {
         let Self { handler, ingest, call, .. } = *self;
         let read = if call.format.has_fingerprints() {

@@ -49,8 +49,9 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Whether this one's directory has replaced that of `earlier`: it was restored from that
-    /// backup, for the same node on the same host. Any other may run beside the original.
+    /// Whether the data directory of this backup has replaced that of `earlier`: it was restored
+    /// from `earlier`, for the same node on the same host. A directory restored for another node or
+    /// host does not count, since the original may still be running beside it.
     fn succeeds(&self, earlier: &Self) -> bool {
         let parent = format!("{}/{}", earlier.directory, earlier.name);
         self.origin.as_ref().is_some_and(|own| {
@@ -99,7 +100,7 @@ impl Catalog {
             let manifest = match store.manifest(&name) {
                 Ok(manifest) => manifest,
                 Err(error) if error.is(FailureCause::Transient) => return Err(error),
-                // One manifest must not stop all later backups.
+                // Skip an unreadable manifest, or it would make all later backups fail.
                 Err(error) => {
                     catalog.unreadable.insert(0, (name, error.to_string()));
                     continue;
@@ -151,9 +152,12 @@ impl Catalog {
         own
     }
 
-    /// The id under which a data directory makes and prunes backups here. That is its own, until
-    /// the newest backup under it has a generation that the directory does not know. Then a copy
-    /// has continued under that id, and this directory continues under a derived one.
+    /// The id under which the data directory `own` makes and prunes backups at this destination.
+    /// Normally that is the directory's own id.
+    ///
+    /// If the newest backup under that id has a generation that `own` has never had, a copy of the
+    /// directory made it. Then `own` continues under a derived id, so that the two do not prune
+    /// each other's backups.
     #[must_use]
     pub fn directory_of(&self, own: &DirectoryId) -> String {
         let place_of = |backup: &Backup| {
@@ -178,8 +182,8 @@ impl Catalog {
         heads
     }
 
-    /// The backup that a restore takes if none is named. A directory with a successor does not
-    /// count.
+    /// The backup that a restore uses if none is named: the newest one, provided that only one data
+    /// directory has backups here. A directory that a restored one has replaced does not count.
     pub(crate) fn newest(&self) -> Result<&Backup, BackupError> {
         let place = &self.place;
         let (replaced, heads): (Vec<_>, Vec<_>) = (self.heads().into_iter())
@@ -225,7 +229,8 @@ impl Catalog {
         let chosen = match (named.or(own.flatten()), &heads[..]) {
             (_, []) => Some(UNKNOWN),
             (Some(id), _) if heads.iter().any(|head| head.directory == id) => Some(id),
-            // A directory without an id has only made backups that name none.
+            // A configured directory without an id owns only backups without a directory id, which
+            // are grouped under `UNKNOWN`.
             (None, [only]) if own.is_none() || only.directory == UNKNOWN => Some(&*only.directory),
             _ => None,
         };

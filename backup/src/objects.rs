@@ -68,14 +68,15 @@ pub(crate) fn read_stubs<'a>(
     })
 }
 
-/// What `dir` records of its bucket.
+/// Reads the `bucket.json` of the data directory `dir`, which names its bucket.
 pub(crate) fn read_record(dir: &Path) -> Result<Record, BackupError> {
     let path = dir.join(RECORD_FILE);
     let bytes = blocking::read_file(&path, DOCUMENT_BYTES_MAX).map_err(BackupError::NoRecord)?;
     Ok(Record::decode(&path, &bytes)?)
 }
 
-/// The keys of a new claim of `objects`, one in each of their stores.
+/// The keys for a new claim, a list that protects `objects` from the bucket's garbage collection.
+/// There is one key for each top-level folder (store) that has some of the objects.
 fn new_keys(holder: &str, objects: &BTreeSet<ObjectRef>) -> io::Result<Vec<ClaimKey>> {
     let run = RandomId::generate()?;
     let stores = btree::set(objects.iter().map(|object| object.id.store));
@@ -101,7 +102,8 @@ pub struct BucketAccess<'a> {
 }
 
 impl BucketAccess<'_> {
-    /// The configured bucket if it has `store`, and otherwise the one that a backup has `recorded`.
+    /// Opens the configured bucket if it has the top-level folder `store`. Otherwise opens the
+    /// bucket at `recorded`, the URL saved in a backup.
     pub(crate) fn open(
         self,
         recorded: &str,
@@ -153,7 +155,9 @@ impl ObjectBucket {
         Ok(listed.into_iter().map(|one| (one.name, one.bytes)).collect())
     }
 
-    /// Lists the marks, and then the objects: a mark is deleted only after its object.
+    /// Finds which of `objects` are lost, and which the garbage collection has marked for deletion.
+    /// Marks are listed first: a mark is deleted only after its object, so in this order an object
+    /// that is being deleted cannot appear as present and unmarked.
     pub(crate) fn survey(&self, objects: &BTreeSet<ObjectRef>) -> Result<Survey, BackupError> {
         let stores = btree::set(objects.iter().map(|object| object.id.store));
         let mut survey = Survey::default();
@@ -188,7 +192,8 @@ impl ObjectBucket {
     /// # Errors
     /// `Corrupt` if it is missing, or if `take` finds it so.
     pub(crate) fn read(&self, object: ObjectRef, take: Sink<'_>) -> Result<(), BackupError> {
-        /// Keeps the failures of this bucket apart from those of a destination in another one.
+        /// Keeps errors of reading this bucket apart from errors of `take`, which may write to a
+        /// backup destination in another bucket.
         enum Failed {
             Read(RequestError),
             Take(BackupError),
@@ -225,7 +230,8 @@ pub(crate) struct Needed {
 }
 
 impl Needed {
-    /// Finds the objects of the stubs among the `files` of `dir`.
+    /// Finds the objects in the bucket that a backup of `dir` depends on: those that the stubs
+    /// (local indexes of objects) among its `files` refer to.
     pub(crate) fn find(dir: &Path, files: &[Entry], env: Env<'_>) -> Result<Self, BackupError> {
         let (stubs, corrupt_stubs) = read_stubs(dir, files.iter())?;
         let objects = btree::set(stubs.iter().map(|stub| stub.object));
@@ -234,8 +240,11 @@ impl Needed {
         Ok(Self { objects, corrupt_stubs, bucket, survey: Survey::default() })
     }
 
-    /// Checks the objects, after they were claimed unless the backup `copies_all`. Returns the
-    /// files of the copies that it needs. One of a lost object may be there from an earlier backup.
+    /// Checks the needed objects in the bucket, and returns a file entry for each that the backup
+    /// must copy: all if it `copies_all`, otherwise those that are marked for deletion or lost. A
+    /// lost object is included since an earlier backup may have stored its copy. Unless it
+    /// `copies_all`, the caller must first protect the objects from garbage collection with a
+    /// claim.
     pub(crate) fn check(&mut self, copies_all: bool) -> Result<Vec<Entry>, BackupError> {
         let Some(bucket) = &self.bucket else { return Ok(Vec::new()) };
         self.survey = bucket.survey(&self.objects)?;

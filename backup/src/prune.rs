@@ -73,7 +73,8 @@ pub fn prune(
 
         let block = take_intact(store, backup, &mut lost)?;
         if block.is_some() {
-            // The file may be a stub, which is of no use without its object.
+            // The intact file may be a stub, which only indexes an object in the bucket. So the
+            // objects of this backup need a last copy too.
             claimed.add(Claimed::of(store, Some(backup))?);
         }
         let copies = claimed.take_copies(store, backup)?;
@@ -148,8 +149,8 @@ impl Claimed {
         self.objects.extend(older.objects);
     }
 
-    /// Removes and returns the objects whose samples `backup` may have: in a copy, or in the files
-    /// that it has from before their upload.
+    /// Removes from `self` and returns the bucket's objects whose samples `backup` may contain
+    /// itself: as a copy of the object, or in block files from before the object was uploaded.
     fn take_copies(
         &mut self,
         store: &Store,
@@ -165,7 +166,8 @@ impl Claimed {
         Ok(self.objects.extract_if(.., has_samples).collect())
     }
 
-    /// Reads `objects`, and describes one that the bucket does not have intact, or may not.
+    /// Checks that `objects` can be read intact from the bucket. Returns `None` if they can, and
+    /// otherwise a description of the samples that may be lost.
     fn find_lost(
         &self,
         store: &Store,

@@ -68,13 +68,15 @@ pub struct Restored {
     pub may_need_chown: bool,
 }
 
-/// Restores a backup into `dir`, which is new or empty. For a selective restore `choose` says which
-/// directories of block files are wanted, and removes the rest from the other files. These are in
-/// `dir` by then.
+/// Restores a backup into `dir`, which is new or empty.
+///
+/// A selective restore first restores everything but the block files, and then calls `choose` with
+/// `dir`. That returns the wanted directories of block files (one for each namespace), and removes
+/// the other namespaces from the files that are already restored.
 ///
 /// # Errors
 /// The directory is in use, the choice is ambiguous, or the backup is corrupt. What was restored
-/// stays, and no node starts on it; the same call continues.
+/// stays, and no node starts on it. Repeating the call resumes the restore.
 pub fn restore(
     store: &Store,
     wanted: RestoreRequest<'_>,
@@ -102,7 +104,8 @@ pub fn restore(
         files.partition(|file| file.path.starts_with(&format!("{BLOCKS_DIR}/")));
     let mut corrupt = fetch(store, &there, &others, dir)?;
     let chosen = wanted.is_selective.then(|| choose(dir)).transpose();
-    // A corrupt KV is the better explanation of a namespace that is not found.
+    // If `choose` fails and a restored file is corrupt, report the corruption too: a corrupt KV
+    // store would explain why a namespace is not found.
     let chosen = chosen.map_err(|error| match corrupt.first() {
         Some((_, why)) => {
             BackupError::AfterCorruption { error: Box::new(error), corruption: why.clone() }
@@ -115,7 +118,7 @@ pub fn restore(
     };
     let (blocks, unwanted): (Vec<_>, Vec<_>) = blocks.into_iter().partition(is_wanted);
     if is_begun {
-        // The attempt before may have wanted more.
+        // An earlier, unfinished attempt may have restored namespaces that are not wanted now.
         unwanted.iter().try_for_each(|file| remove_restored(dir, &file.path))?;
     }
     corrupt.append(&mut fetch(store, &there, &blocks, dir)?);
@@ -161,7 +164,8 @@ pub fn restore(
     })
 }
 
-/// Removes the file at `path`, and the local one that was made of it if it is a stub.
+/// Removes the restored file at `path`. If that is a stub (the local index of an object in a
+/// bucket), also removes the full block file that the restore may have replaced it with.
 fn remove_restored(dir: &Path, path: &str) -> Result<(), BackupError> {
     let file = dir.join(path);
     if let Some((_, name)) = block_of(path).filter(|(_, name)| name.is_stub()) {
@@ -181,7 +185,8 @@ fn finish(dir: &Path, id: &DirectoryId) -> Result<bool, BackupError> {
     Ok(may_need_chown)
 }
 
-/// The manifest, or what is left of it together with a line that says so.
+/// Reads the manifest of the backup `name`. If it is corrupt and the caller `accepts_partial`,
+/// returns its readable part, and a message for the user that files may be missing.
 fn read_manifest(
     store: &Store,
     name: &str,
@@ -230,8 +235,8 @@ fn substitute(
     Ok(sync_dir(path.parent().unwrap_or(dir))?)
 }
 
-/// Checks that nothing is in `dir` but what an attempt with the same `note` left. Returns whether
-/// there was one.
+/// Checks that `dir` is empty, or has an unfinished restore whose `RESTORING` file contains `note`,
+/// and so is of the same backup. Returns true in the second case.
 fn check_empty(dir: &Path, note: &str) -> Result<bool, BackupError> {
     let is_nothing = |name: &str| {
         [LOCK_FILE, "lost+found"].contains(&name)
@@ -272,7 +277,8 @@ fn fetch(
 
     let corrupt = find_corrupt(store, files, |file| {
         let path = dir.join(&file.path);
-        // An earlier attempt gave a block file its name only after it was checked.
+        // A block file gets its final name only after it is verified. So one that an earlier
+        // attempt has left under that name need not be fetched again.
         let is_done = || helper::metadata(&path).is_ok_and(|found| found.len() == file.bytes);
         if file.id.kind == Kind::Block && is_done() {
             return Ok(());

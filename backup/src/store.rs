@@ -111,8 +111,8 @@ impl Store {
         }
     }
 
-    /// Takes the lock unless this process has it. False if a bucket is too full for that, and
-    /// nobody else has it.
+    /// Takes the destination's lock unless this process has it. Returns false if the lock is free,
+    /// but the bucket is too full to store the lock file.
     pub(crate) fn try_lock(&self) -> Result<bool, BackupError> {
         match &self.kind {
             Kind::Dir(_) => Ok(true),
@@ -243,7 +243,8 @@ impl Store {
         self.remove(&[UNFINISHED.to_owned()])
     }
 
-    /// The names of the backups that may have claims, also of removed and failed ones.
+    /// The names of the backups that may have claims, which protect objects in a node's bucket from
+    /// garbage collection. Removed and failed backups are included.
     pub(crate) fn claim_lists(&self) -> Result<Vec<String>, BackupError> {
         let all = self.list("")?;
         let names = all.iter().filter_map(|(name, _)| name.strip_prefix(CLAIMS));
@@ -280,7 +281,8 @@ impl Store {
         self.set_suspects(&ids)
     }
 
-    /// Removes from [`Self::suspects`].
+    /// Removes `ids`, and files that are no longer stored, from the list of files that `verify`
+    /// found corrupt ([`Self::suspects`]).
     pub(crate) fn forget_suspects(&self, ids: &[FileId]) -> Result<(), BackupError> {
         if ids.is_empty() {
             return Ok(());
@@ -321,7 +323,8 @@ impl Store {
         self.add(entry, &|take| each_piece(&mut Source::open(from)?, throttle, take), throttle)
     }
 
-    /// Like [`Self::add_file`], for the bytes that `from` gives at its own pace.
+    /// Stores the bytes that `from` produces as the file of `entry`, replacing any stored one.
+    /// Fails with `Corrupt` if they do not match `entry`. `from` must limit its own read rate.
     pub(crate) fn add(
         &self,
         entry: &Entry,

@@ -187,7 +187,8 @@ fn take_as(
         tracing::warn!(%error, "the next backup reads the repaired files back again");
     }
 
-    // Only now can backups of version 1 be attributed to a data directory.
+    // Backups of format version 1 name no data directory, and are attributed to that of a later
+    // backup with the same block files. So read the catalog again, now with the new backup.
     let is_mixed = catalog.backups.iter().any(|one| one.directory != directory);
     let all = if is_mixed { Catalog::read(store).unwrap_or(catalog) } else { catalog };
     let repaired = checked.corrupt_files.into_iter().filter(is_stored).map(|file| file.path);
@@ -222,7 +223,8 @@ fn identify_all(
     Ok(files)
 }
 
-/// Adds an empty file for each loss that a start would record.
+/// Adds to `files` an empty marker file for each missing block file, and one for missing commit
+/// logs. A node would create the same markers at its next start.
 fn mark_missing(files: &mut Vec<Entry>, moment: &BackupInfo) {
     files.extend(moment.missing_blocks.iter().map(|(namespace, name)| {
         let path = block::directory(Path::new(BLOCKS_DIR), *namespace).join(name.corrupt_name());
@@ -243,7 +245,8 @@ fn report(
     corrupt_stubs: Vec<String>,
 ) -> BackupReport {
     let corrupt_files = manifest.files.iter().filter(|file| corrupt_block(file).is_some());
-    // The object of a corrupt stub is left out, even if an earlier backup has the stub intact.
+    // Report a corrupt stub (the local index of an object in the bucket) even if an earlier backup
+    // has stored it intact, since this backup does not include the stub's object.
     let paths = btree::set(corrupt_files.map(|file| file.path.clone()).chain(corrupt_stubs));
     let (quarantined, corrupt): (Vec<_>, Vec<_>) =
         paths.into_iter().partition(|path| path.ends_with(QUARANTINED));
@@ -281,9 +284,10 @@ fn commit(store: &Store, name: &str, manifest: &Manifest) -> Result<(), BackupEr
 
     store.add_backup(name, manifest)?;
 
-    // The process may have been stopped for longer than its lock lasts.
+    // Check again: this process may have been suspended until its lock expired, and a prune may
+    // have removed files meanwhile.
     if let Err(error) = is_complete() {
-        // If the manifest stays, list and verify name what it lacks.
+        // Ignore a failure: if the manifest stays, `list` and `verify` report its missing files.
         let _ = store.withdraw_backup(name);
         return Err(error);
     }
@@ -297,8 +301,9 @@ fn clean_up(store: &Store, is_left: bool) -> Result<(), BackupError> {
     store.end()
 }
 
-/// Stores the files of `dir`. Returns those that are corrupt there. They are stored as they are,
-/// since most of their samples can be read, and have the identity of their bytes.
+/// Stores `files` of `dir` in the backup. A block file that is corrupt on disk is stored as it is,
+/// since most of its samples can be read, under a new id computed from its actual bytes. Returns
+/// the entries of those corrupt files.
 fn store_all(
     store: &Store,
     dir: &Path,
@@ -324,7 +329,8 @@ fn store_all(
 
 /// A name for a backup of that moment, so that names are in the order of their times.
 fn new_name(store: &Store, taken_ns: i64) -> Result<String, BackupError> {
-    // The claims of a failed backup must not be taken for those of this one.
+    // Also avoid the name of a failed backup that has left claims (lists of needed objects) in the
+    // bucket, or they would be mistaken for the new backup's.
     let there = [store.backups()?, store.claim_lists()?].concat();
     let time = Timestamp(taken_ns).second().to_string().replace(':', "");
     let others = (2..).map(|number| format!("{time}-{number}"));

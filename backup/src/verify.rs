@@ -108,8 +108,9 @@ impl Uncopied {
         objects.extend(uncopied);
     }
 
-    /// Adds the objects and claims that are missing to `corrupt`. Returns how many objects it has
-    /// looked for.
+    /// Checks that the bucket still has the objects that backups refer to without copying them, and
+    /// the claims that protect those objects from garbage collection. Adds a message to `corrupt`
+    /// for each that is missing. Returns the number of objects checked.
     fn check(
         &self,
         store: &Store,
@@ -120,7 +121,8 @@ impl Uncopied {
         corrupt.extend(self.lost.iter().map(|object| format!("the object {} {why}", object.id)));
 
         for (url, (names, objects)) in &self.claimed {
-            // A restore with the same settings looks nowhere else.
+            // If a bucket is configured, check only that one, since a restore with the same
+            // settings would not look in the recorded bucket either.
             let url = if buckets.configured.is_empty() { url } else { buckets.configured };
             let bucket = buckets.open(url, None)?;
             for name in names {
@@ -143,8 +145,9 @@ pub(crate) struct Rechecked {
     pub(crate) unchecked_bytes: u64,
 }
 
-/// Reads back the `reused` files that `verify` has flagged, and a share of the others starting
-/// after `after`.
+/// Checks some of the stored files that a new backup has `reused` from earlier ones: those that
+/// `verify` found corrupt, and a fraction of the others. That fraction begins after the file
+/// `after`, where the previous backup stopped.
 pub(crate) fn recheck(
     store: &Store,
     reused: Vec<Entry>,
@@ -164,7 +167,8 @@ pub(crate) fn recheck(
     let unchecked_bytes = Mutex::new(bytes - chosen.iter().map(|file| file.bytes).sum::<u64>());
     let corrupt_files = find_corrupt(store, &chosen, |file| {
         match read_checked(store, file, throttle, |_| Ok(())) {
-            // To store it again would undo the bucket's lifecycle rule at every backup.
+            // Count an archived file as unchecked, not as corrupt. Otherwise every backup would
+            // upload it again, and undo the bucket's lifecycle rule that archived it.
             Err(error) if error.is(FailureCause::Archived) => {
                 *unchecked_bytes.lock().expect("nothing panics meanwhile") += file.bytes;
                 Ok(())

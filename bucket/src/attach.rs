@@ -42,7 +42,11 @@ pub struct Attached {
     pub lost: Vec<BlockError>,
 }
 
-/// Gives the empty `data_dir` what the store, directory or claim `id` has in the bucket.
+/// Rebuilds the empty `data_dir` from the bucket, so that a node on it can read the uploaded
+/// blocks.
+///
+/// `id` says whose blocks: it names a top-level folder of the bucket (store), a data directory, or
+/// one claim (list of the objects that a node needs).
 #[boxed]
 pub async fn attach(
     store: &Rc<ObjectStore>,
@@ -113,7 +117,8 @@ impl Namespace<'_> {
             (stubs, all_tombstones) = self.put_in_order(stubs, all_tombstones, attached).await?;
         }
 
-        // Before the stubs, so that no interruption leaves deleted samples visible.
+        // Write the tombstones before the stubs (local indexes of objects), so that no interruption
+        // leaves deleted samples visible.
         file::create_dir_all(self.dir).await?;
         if !all_tombstones.is_empty() {
             tombstones::write(self.dir, self.id, &all_tombstones).await?;
@@ -143,16 +148,19 @@ impl Namespace<'_> {
         Ok(())
     }
 
-    /// Turns the stubs and deletions of a cluster's nodes into those of a standalone node, where
-    /// the order of files decides instead of stamps. A tombstone covers the objects that were made
-    /// without it, so those come first. Otherwise the order is that of the uploads.
+    /// Converts the stubs (local indexes of objects) and deletions of a cluster's nodes for a
+    /// standalone node. Replicas order writes and deletions by the time when they were made, but a
+    /// standalone node by file number, and its tombstones cover all files up to a number. So
+    /// objects to which a deletion was not applied yet are numbered first, and the others in upload
+    /// order.
     async fn put_in_order(
         &self,
         stubs: Vec<(ObjectRef, BlockName)>,
         mut deletions: Vec<Tombstone>,
         attached: &mut Attached,
     ) -> Result<(Vec<(ObjectRef, BlockName)>, Vec<Tombstone>), BucketError> {
-        // The other tombstones are those of shards that have left one node.
+        // Keep only real deletions. A tombstone without a time only hides shards that have moved
+        // away from one node.
         deletions.retain(|one| one.stamp_ms != 0);
 
         let distinct: BTreeMap<ObjectRef, BlockName> = btree::map(stubs);
@@ -171,7 +179,8 @@ impl Namespace<'_> {
             (Reverse(unapplied.len()), upload_order(descriptor, &uploaded_ns))
         });
 
-        // One for each deletion and period, since only that period's objects are in this order.
+        // Make one tombstone for each deletion and time range of objects, since the objects that a
+        // deletion must cover come first only among those of the same time range.
         let mut tombstones: Vec<Tombstone> = Vec::new();
         for (number, (unapplied, .., name)) in (1..).zip(&found) {
             for deletion in unapplied {

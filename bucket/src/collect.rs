@@ -24,8 +24,12 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// Lists the marks, and then the objects: a mark is deleted only after its object. So an object
-    /// that was claimed before, and is listed without a mark, will stay.
+    /// Lists the deletion marks of the garbage collection, and then the objects, in the bucket's
+    /// folder `store`.
+    ///
+    /// A mark is deleted only after its object, so in this order an object that is being deleted
+    /// cannot appear unmarked. So an object will stay if it is listed without a mark, and a claim
+    /// (list of needed objects) named it before this call.
     #[boxed]
     pub async fn of(client: &Client, store: RandomId) -> Result<Self, BucketError> {
         let id_of = |one: &Listed| Some(ObjectId { store, id: one.name.parse().ok()? });
@@ -48,8 +52,10 @@ pub struct Collected {
     pub deleted_bytes: u64,
 }
 
-/// Marks the unclaimed objects of a store, and deletes those that were marked long enough ago.
-/// `claims` are all claims of the store, and were listed after the `survey`.
+/// The bucket's garbage collection: marks the objects that no claim (list of needed objects) names,
+/// and deletes those that were marked long enough ago.
+///
+/// `claims` must be all claims in the surveyed folder, listed after the `survey` was made.
 #[boxed]
 pub async fn collect(
     store: &ObjectStore,
@@ -95,7 +101,8 @@ pub async fn collect(
         }
         Ok::<_, BucketError>(())
     };
-    // Not every storage or policy allows this, and no sample depends on it.
+    // Ignore a failure to abort unfinished multipart uploads: not every object storage or access
+    // policy allows it, and no sample depends on it.
     if let Err(error) = abort_unfinished.await {
         tracing::info!(%error, "unfinished uploads are left to the bucket's own rules");
     }

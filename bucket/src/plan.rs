@@ -336,7 +336,8 @@ impl Planner {
         jobs.into_values().map(|(local, stubs)| Job::Trim { local, stubs }).collect()
     }
 
-    /// Takes note of a job that has succeeded, and of the files that it has `replaced`.
+    /// Records that `job` has succeeded, so that it is not planned again. `replaced` has each local
+    /// file that the job rewrote, with its new version if it has one.
     pub fn note_done(
         &mut self,
         namespace: NamespaceId,
@@ -427,8 +428,9 @@ fn narrowing(period: &PeriodFiles<'_>, older: &StubFile) -> Option<Job> {
     let newer = same.filter(|one| one.name().volume > name.volume);
     let shards = newer.fold(older.shards.and_not(&replaced), |left, one| left.and_not(&one.shards));
 
-    // A stub that reads only some shards of a placement with another shard count is rewritten too.
-    // Its shards could not be named as the input of a new object otherwise.
+    // Also rewrite a stub (local index of an object) that serves only some shards, numbered for a
+    // placement with another shard count. A new object must list the shards that it takes from
+    // older ones, and can do so only in the current numbering.
     let is_comparable = older.stub.shards.of() == inventory.shard_count || older.stub.is_whole();
     if shards == older.shards && is_comparable {
         return None;

@@ -150,7 +150,8 @@ impl ObjectStore {
         }
     }
 
-    /// Lets the cache grow by `spare_bytes` within its limit, or shrinks it if they are negative.
+    /// Sets the disk cache's capacity to its present size plus `spare_bytes`, up to its configured
+    /// limit. A negative `spare_bytes` shrinks the cache.
     #[boxed]
     pub async fn fit_cache(&self, spare_bytes: i64) {
         self.cache.fit(spare_bytes).await;

@@ -157,7 +157,8 @@ impl DiscoveryConfig {
         Ok(self.is_cluster() && seeds > 1)
     }
 
-    /// Rejects endpoints that would get clear text although TLS is configured.
+    /// Rejects an `https://` endpoint without a CA certificate, and an `http://` endpoint that
+    /// would get the password in clear text although TLS is configured.
     fn check_schemes(&self) -> Result<(), ConfigError> {
         let with = |scheme| self.endpoints.iter().find(|endpoint| endpoint.starts_with(scheme));
         let has_tls = self.tls.authority.is_some();
@@ -289,7 +290,7 @@ db:
         let error = load("db: {discovery: {m3dbCluster: {endpoints: [etcd0]}}}").unwrap_err();
         assert!(error.contains("hosts and ports, as in"), "{error}");
 
-        // Without its type the short form has no effect, as in M3.
+        // As in M3, the section `m3dbCluster` has no effect without `type: m3db_cluster`.
         let untyped = load("db: {discovery: {m3dbCluster: {endpoints: ['etcd0:2379']}}}").unwrap();
         assert!(!untyped.discovery.is_cluster());
     }
@@ -305,7 +306,7 @@ db:
         load(&plain.replace(tls, "")).unwrap();
     }
 
-    /// M3 would start an etcd in each seed node.
+    /// M3 would start an embedded etcd on each seed node. m3ring does not, so it warns of the key.
     #[test]
     fn seed_nodes_cause_a_warning() {
         let seeds = "    config:\n      seedNodes: {initialCluster: [{hostID: a}, {hostID: b}]}";

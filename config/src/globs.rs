@@ -22,7 +22,7 @@ pub fn expand_glob(pattern: &Path) -> io::Result<Vec<PathBuf>> {
             continue;
         }
 
-        // Go negates a class with a caret.
+        // Prometheus' globs negate a character class as `[^…]`, and the `glob` crate as `[!…]`.
         let names = Pattern::new(&text.replace("[^", "[!"));
         let names =
             names.map_err(|why| io::Error::other(format!("{}: {why}", pattern.display())))?;
@@ -42,7 +42,8 @@ fn matches_in(directory: &Path, names: &Pattern) -> io::Result<Vec<PathBuf>> {
         listed => listed?,
     };
 
-    // Hidden names are the temporary files of editors, and Kubernetes' copies of a ConfigMap.
+    // Wildcards do not match names that begin with a dot: those are the temporary files of editors,
+    // and Kubernetes' copies of a ConfigMap.
     let options =
         glob::MatchOptions { require_literal_leading_dot: true, ..glob::MatchOptions::new() };
     let matching = entries.iter().filter(|entry| names.matches_with(&entry.name, options));

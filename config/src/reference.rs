@@ -155,7 +155,8 @@ fn the_configuration_reference_is_up_to_date() {
         let default = format!("`{}`", default.trim_start_matches("./"));
         let default = default.replace("``", "empty");
         let expected = setting.expected().replace("__name__", "`__name__`");
-        // The examples of error messages have the ports of other listeners.
+        // Drop the example addresses from the text, which is shared with error messages: their
+        // ports would be wrong for most listeners.
         let expected =
             expected.replace(", as in 0.0.0.0:6001", "").replace(", as in 0.0.0.0:7201", "");
         rows.insert(

@@ -173,8 +173,9 @@ impl Sections {
             config.http_listen = self.storage_listen()?;
             config.unsupported_keys.retain(|key| key != STORAGE_LISTEN);
         } else if role.has_shards() && self.find(STORAGE_LISTEN).is_some() {
-            // Earlier releases ignored this key here. So an invalid or occupied address is only a
-            // warning, and does not prevent the start.
+            // Earlier releases ignored this key on a node that also coordinates, so existing files
+            // may have an invalid or occupied address in it. That is only a warning, and does not
+            // prevent the start.
             let taken = [config.http_listen, config.metrics_listen, config.node_listen];
             let is_free = |addr: &SocketAddr| taken.iter().all(|one| one.port() != addr.port());
             config.probes_listen = self.storage_listen().ok().filter(is_free);

@@ -318,7 +318,8 @@ fn replace_variables(
             let is_group = default.is_none() && is_named_group(text, line, name);
             match env(name).filter(|_| !is_group).or_else(|| default.map(str::to_string)) {
                 Some(value) => replaced.push_str(&value),
-                // A group of a regular expression, as in the replacement of a relabeling rule.
+                // Keep an unset `${1}` as it is: a number refers to a capture group, as in the
+                // replacement of a relabeling rule.
                 None if name.parse::<u8>().is_ok() => replaced.push_str(&after[..=end]),
                 None => {
                     replaced.extend([UNSET, name, UNSET]);

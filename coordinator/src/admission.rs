@@ -292,7 +292,8 @@ impl Ticket<'_> {
             State::Queued(admitted) => (admitted.clone(), self.wait_left(timeout)),
             _ => (Gate::new(), TRIAL_WAIT_MAX),
         };
-        // A client that has lost slots runs one trial at a time, so each takes all permits.
+        // A trial is a short run of a read without a slot. A client whose slots were reduced for
+        // overload may run only one trial at a time, so its trial takes all permits.
         let trials = self.change(|client, _| client.trials.clone());
         let permits = self.change(|client, _| if client.withheld > 0 { TRIALS_MAX } else { 1 });
         let begins = time::timeout(wait_max, race(admitted.closed(), trials.acquire(permits)));
@@ -354,7 +355,8 @@ impl Ticket<'_> {
     fn adapt(&self, client: &mut Client, took: Duration, now: Monotonic) {
         let AdmissionLimits { delay, has_shards, .. } = self.admission.limits;
 
-        // The queue's length follows the number of completions, so failed reads do not count.
+        // The number of recent completions determines how many reads may queue. Failed reads are
+        // not counted, so that quick failures do not lengthen the queue.
         if self.is_completed && !client.queue.is_empty() {
             if client.completed.len() == QUEUED_MAX {
                 client.completed.pop_front();

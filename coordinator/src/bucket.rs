@@ -65,7 +65,8 @@ impl Cooldown {
         self.last.is_none_or(|(begun, pause)| time::now().since(begun) >= pause)
     }
 
-    /// Returns the state after starting a new pause now.
+    /// Returns the state after starting a new pause now. The pause is `shortest`, or twice the
+    /// previous one if that was recent, but at most `longest`.
     fn next(self, shortest: Duration, longest: Duration) -> Self {
         let is_recent = |(begun, pause): &(Monotonic, Duration)| {
             time::now().since(*begun) < 2 * *pause + 2 * shortest
@@ -263,8 +264,9 @@ impl BucketManager {
         }
         if matches!(done, Err(BucketError::NotAdopted(_))) {
             let Timing { retry_after, takeover, .. } = self.timing;
-            // The shortest pause must be long compared with an upload. Otherwise the next failure
-            // would come too late to count as a repetition, and the pauses would never grow.
+            // Pause uploads, with a backoff that doubles if this failure recurs soon. The first
+            // pause must be long compared with an upload. Otherwise the next failure would come too
+            // late to count as a recurrence, and the pauses would never grow.
             self.uploads
                 .update(|cooldown| cooldown.next(retry_after.max(takeover / 12), 4 * takeover));
         }
@@ -359,7 +361,8 @@ impl BucketManager {
             self.node.retention.uploads_early_after.get().map_or(after, |early| early.min(after));
         let after_ns = i64::try_from(after.as_nanos()).unwrap_or(i64::MAX);
         let storage = self.node.shared();
-        // An upload has the labels of all its files in memory, a few percent of their bytes.
+        // Limit the size of an object by the memory limit, since an upload holds the labels of all
+        // its files in memory. They are a few percent of the files' bytes.
         let memory = Share::BucketObjects.of_or_unlimited(storage.memory.limit());
 
         Some(Situation {

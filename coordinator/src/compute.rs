@@ -45,7 +45,9 @@ pub(crate) struct Cores<'a> {
 }
 
 impl Cores<'_> {
-    /// Runs a computation of [`slices`] and its jobs. Its first slice needs no turn.
+    /// Drives `work`, a computation that pauses as in [`slices`], and runs the jobs that it adds to
+    /// `pool` on all cores. It runs at once until its first pause. After that it waits for time
+    /// slices (turns), which it shares with the core's queries.
     pub(crate) async fn run<F: Future>(
         &self,
         work: F,
@@ -70,10 +72,12 @@ impl Cores<'_> {
         }
     }
 
-    /// The caller must not hold a turn.
+    /// Distributes `jobs` over the cores, and waits for all of them. The caller must not hold this
+    /// core's time slice for queries (a turn), since a job on this core would wait for it.
     pub(crate) async fn run_jobs(&self, jobs: Vec<Job>) -> Result<(), FetchError> {
-        // With a job for each core, a core gets the result that it has made. Fewer jobs begin
-        // after this core, so that those of different connections do not all meet on core 0.
+        // With at least one job per core, job `i` goes to core `i`, where the partial result that
+        // it works on was produced. Fewer jobs start at the core after this one, so that the jobs
+        // of different connections do not all land on core 0.
         let count = self.port.peers().len();
         let first = if jobs.len() < count { self.port.core().index() + 1 } else { 0 };
 

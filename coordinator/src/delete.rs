@@ -356,7 +356,8 @@ impl Deleter {
             }
         }
 
-        // The tombstones hide what is left.
+        // Give up after `ROUNDS_MAX` passes. The tombstones stay, and hide the deleted samples that
+        // are still on disk.
         let mut text = "deleted samples are still in block files, since others were written \
                         meanwhile; they are hidden. Call it again to have them removed"
             .to_owned();

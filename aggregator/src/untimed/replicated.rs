@@ -42,7 +42,8 @@ impl MetricSamples {
         self.has_base() && self.kind == Kind::Counter
     }
 
-    /// Whether even a node that stored the previous interval has to look the base up.
+    /// Whether the earlier value that the samples continue from (the base) must be read from
+    /// storage, even on the node that stored the previous flush interval.
     #[must_use]
     pub const fn lacks_base(&self) -> bool {
         self.has_base() && (self.is_new || self.is_timestamped())
@@ -54,7 +55,8 @@ impl MetricSamples {
         self.samples.first().map_or(i64::MAX, |(time_ns, _)| *time_ns)
     }
 
-    /// The samples to store. A new total starts with a zero at `begin_ns`.
+    /// The samples to store, as time and absolute value. A counter's running total that has no
+    /// known earlier value starts with a zero at `begin_ns`.
     pub fn samples(&self, begin_ns: i64) -> impl Iterator<Item = (i64, f64)> {
         let is_start = self.is_new && self.has_base() && self.kind == Kind::Counter;
         let absolute = |(time_ns, value): &(i64, f64)| {
@@ -70,8 +72,11 @@ impl Untimed {
         self.limits.idle = idle;
     }
 
-    /// The first step of closing `interval`: adds its metrics to those that are kept here. Like
-    /// [`Self::flush`], it handles `count` metrics from index `from`, and returns where to go on.
+    /// The first step of closing a flush interval: registers the metrics of `interval` in `self`,
+    /// which keeps the state that outlasts intervals, such as totals.
+    ///
+    /// One call handles `count` metrics from index `from`. Returns the index for the next call, or
+    /// `None` after the last metric.
     pub fn adopt(
         &mut self,
         interval: &Self,
@@ -86,7 +91,8 @@ impl Untimed {
                 State::Gauge(..) => State::Gauge(0.0, false),
                 State::TimestampedGauge(_) => State::TimestampedGauge(Box::default()),
                 State::Set(_) => State::Set(Box::default()),
-                // A timer keeps nothing, and shares no labels with other kinds.
+                // A timer has no state that outlasts an interval, and its labels cannot collide
+                // with those of another kind of metric, so it need not be registered.
                 State::Timer(_) => continue,
             };
             if let Err(why) = self.place(metric.id.as_bytes(), empty.kind(), 0.0, |_| empty) {
@@ -97,8 +103,11 @@ impl Untimed {
         (to < interval.metrics.len()).then_some(to)
     }
 
-    /// The second step: passes the id and the samples of each kept metric to `each`. They are those
-    /// of [`Self::flush`] and [`Self::flush_timestamped`], without timers.
+    /// The second step of closing a flush interval, after [`Self::adopt`]: applies the values of
+    /// `interval` to the metrics of `self`, and passes each metric's id and samples to `each`.
+    ///
+    /// The samples are those that [`Self::flush`] and [`Self::flush_timestamped`] would produce,
+    /// without timers. Returns the `from` for the next call, or `None` after the last metric.
     pub fn close(
         &mut self,
         (interval, end_ns): (&mut Self, i64),
@@ -169,7 +178,9 @@ impl Untimed {
         (to < self.metrics.len()).then_some(to)
     }
 
-    /// The last step, on the interval itself: passes the samples of its timers to `each`.
+    /// The last step of closing a flush interval, where `self` is that interval: passes the samples
+    /// of its timers to `each`. Returns the `from` for the next call, or `None` after the last
+    /// metric.
     pub fn close_timers(
         &mut self,
         end_ns: i64,
@@ -192,8 +203,10 @@ impl Untimed {
         (to < self.metrics.len()).then_some(to)
     }
 
-    /// Has samples of the last [`Self::close`], and later ones of their metric, continue from the
-    /// value `stored`.
+    /// Makes `of`, a result of the last [`Self::close`], continue from `stored`, the value found in
+    /// storage, instead of the value that this node assumed.
+    ///
+    /// The running value of the counter or gauge is corrected too, for later intervals.
     pub fn rebase(&mut self, of: &mut MetricSamples, stored: f64) {
         if !of.has_base() || !stored.is_finite() {
             return;

@@ -122,8 +122,9 @@ impl Audit {
         }
     }
 
-    /// Watches the resources of an OTLP batch with labels. Each one's `target_info` follows its
-    /// other samples.
+    /// Registers the OTLP resources of `batch` for a background check that finds several resources
+    /// writing the same series. The samples of `batch` must have their labels, and each resource's
+    /// `target_info` sample must follow its other samples.
     pub(crate) fn watch_resources(self: &Rc<Self>, batch: &WriteBatch) {
         let is_info = |sample: &Sample| {
             let name =
@@ -139,7 +140,8 @@ impl Audit {
             let Some((info, others)) = samples.split_last().filter(|last| is_info(last.0)) else {
                 continue;
             };
-            // Skip resources that have only deltas: those of several writers add up correctly.
+            // Skip resources that have only deltas: the deltas of several writers to one series add
+            // up correctly.
             let Some(other) = others.iter().rfind(|one| !is_delta(batch.labels_of(one))) else {
                 continue;
             };

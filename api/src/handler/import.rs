@@ -113,7 +113,8 @@ impl HttpHandler {
         };
         let result = error.map_or(Ok(Reply::Done), Err);
 
-        // The outcome knows a more exact cause, such as timestamps that are too old.
+        // Prefer the failure in the counts of rejected samples to the final error, since it names a
+        // more exact cause, such as timestamps that are too old.
         let failure = WriteFailure::of(&Ok(Reply::Write(tally.outcome)));
         let failure = failure.or_else(|| WriteFailure::of(&result));
         let mut response = routed.shape.render(result);

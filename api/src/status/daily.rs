@@ -54,7 +54,7 @@ impl StatusHandler {
             fetch: fetch.clone(),
         };
 
-        // The empty name selects series without one.
+        // Start with the empty metric name, so that series without a name are counted too.
         let mut names = BTreeSet::from([String::new()]);
         for matchers in &selectors {
             let request = search(matchers.clone());
@@ -113,7 +113,8 @@ fn count(counts: &mut Counts, name: &str, value: &str) -> usize {
     value.len() + COUNT_BYTES
 }
 
-/// Fills in the totals, and lists of `most` entries each.
+/// Fills in `all` from `counts`, the number of series for each label name and value: the totals,
+/// and the top lists with at most `most` entries each.
 async fn rank(all: &mut Cardinality, counts: Counts, focus: Option<&str>, most: usize) {
     let mut pace = Pace::default();
     for (name, values) in counts {

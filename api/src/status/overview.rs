@@ -98,7 +98,8 @@ async fn oldest_sample_ns(data_dir: &Path, id: NamespaceId, cores: &[CoreStats])
     for stats in cores.iter().flat_map(|core| &core.namespaces).filter(|stats| stats.id == id) {
         candidates.extend(stats.oldest_in_memory_ns);
         for name in &stats.oldest_files {
-            // A compaction may have removed the file meanwhile. Its first blocks may have expired.
+            // If a compaction has removed the file meanwhile, use the start time in its name. The
+            // file's oldest samples may have expired, so report nothing before `stats.first_ns`.
             let first_ns = BlockFile::read_first_ns(&dir, id, name).await;
             candidates.extend(Some(first_ns.unwrap_or(name.start_ns)).max(stats.first_ns));
         }
@@ -118,7 +119,8 @@ fn push_namespace(
     object.text("name", &namespace.name);
     object.plain("resolution", namespace.resolution.map_or(0, |span| seconds(span.0)));
 
-    // The implicit namespace keeps everything until a retention is set.
+    // The default namespace, which exists without being created, keeps everything until a retention
+    // is set. Report `null` for that case.
     let retention = namespace.options.retention;
     let is_limited = namespace.registered || retention != IMPLICIT_RETENTION;
     let retention = is_limited.then(|| seconds(retention.0));

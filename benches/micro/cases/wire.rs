@@ -18,14 +18,15 @@ pub(crate) fn run(criterion: &mut Criterion) {
     read(criterion);
 }
 
-/// Frames of samples by ordinal, as a router sends them: some scrapes of five hundred samples with
-/// one time, of which this core has a part.
+/// Benchmarks the frames in which a router sends a core its samples, with series given by their
+/// numbers (ordinals). The samples are runs of 500 with one timestamp, as scrapes produce them.
 fn store(criterion: &mut Criterion) {
     let count = size(FRAME_SAMPLES);
     let mut samples = Samples::with_capacity(count);
     let mut ordinal = 0;
     for at in 0..count {
-        // A scrape's series that are neighbors here were neighbors when they came first.
+        // Ordinals are mostly consecutive, since series are numbered in the order of their first
+        // scrape, and later scrapes have the same order.
         ordinal += if at % 50 == 0 { 1 + mix(at as u64) as u32 % 1000 } else { 1 };
         let time_ms = NOW_MS + (at / 500) as i64 * 37;
         samples.push(Sample {

@@ -108,7 +108,9 @@ impl Placement {
         Ok(())
     }
 
-    /// The members of each shard set: as the instances say, or grouped here.
+    /// The members of each shard set, a group of instances that all own the same shards. If the
+    /// instances name their sets, those are checked and used. If none does, the instances are
+    /// grouped automatically.
     pub(super) fn shard_sets(&self) -> Result<BTreeMap<u32, Vec<String>>, BadPlacement> {
         let mut sets: BTreeMap<u32, Vec<String>> = BTreeMap::new();
         for instance in self.instances.values() {
@@ -133,7 +135,8 @@ impl Placement {
     /// Groups instances of equal weight from different isolation groups. The largest groups come
     /// first, so that as few instances as possible are left over.
     fn grouped_sets(&self) -> Result<BTreeMap<u32, Vec<String>>, BadPlacement> {
-        // A placement that was set by hand may have no replicas, and empty sets would never end.
+        // A placement that was set by hand may have a replication factor of 0. The loop below would
+        // then make empty sets forever.
         let instances_max = u32::try_from(INSTANCES_MAX).expect("the limit is small");
         within("replication_factor", self.replicas.into(), instances_max)?;
 

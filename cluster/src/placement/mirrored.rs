@@ -14,12 +14,13 @@ use super::assign::{by_id, check_set};
 use super::replicas::{by_shard, find};
 use super::{BadChange, BadPlacement, Instance, Placement, Shard, ShardState};
 
-/// The id of a shard set as an instance. Such ids sort as the numbers do.
+/// The instance id under which the planner sees a whole shard set (instances that own the same
+/// shards). It is zero-padded, so that the ids sort as the numbers do.
 pub(super) fn set_id(set: u32) -> String {
     format!("{set:010}")
 }
 
-/// A shard set as an instance without shards.
+/// An instance without shards that stands for the whole shard set of `member` in planning.
 fn set_of(member: &Instance) -> Instance {
     let id = set_id(member.shard_set);
     let weight = member.weight;
@@ -59,7 +60,8 @@ impl Placement {
         self.is_mirrored && !self.owning_sets().contains(&instance.shard_set)
     }
 
-    /// How many copies it takes until all moves have ended, with those that have not begun.
+    /// How many replicas of shards remain to be copied until all moves have ended. In a mirrored
+    /// placement a shard's replicas move one after the other, so this includes those still waiting.
     #[must_use]
     pub fn copies_left(&self) -> usize {
         if !self.is_mirrored {
@@ -75,7 +77,8 @@ impl Placement {
         by_shard(self).into_iter().zip(self.owning_sets()).map(left).sum()
     }
 
-    /// The placement whose instances are the shard sets.
+    /// A placement for planning, with a replication factor of 1, in which each shard set (instances
+    /// that own the same shards) is a single instance.
     fn of_sets(&self) -> Self {
         let mut sets = BTreeMap::<String, Instance>::new();
         let mut put = |member: &Instance, shard: Shard| {
@@ -113,7 +116,8 @@ impl Placement {
         }
     }
 
-    /// Takes back the move of `shard`, and returns its source.
+    /// Cancels the move of `shard`, and returns the id of the instance that it was leaving. `None`
+    /// if the shard is not moving.
     fn take_back(&mut self, shard: u32) -> Option<String> {
         let (from, to) = self.move_of(shard).map(|(from, to)| (from.id.clone(), to.id.clone()))?;
         self.take_replica(&to, shard);
@@ -139,7 +143,8 @@ impl Placement {
         }
     }
 
-    /// Starts the next moves of the `shards` that the instance `id` has finished.
+    /// Call it when the instance `id` has finished copying `shards`. For each, starts to move the
+    /// next replica that is still outside the shard set of `id` into that set.
     pub(super) fn continue_moves(&mut self, id: &str, shards: &[u32]) {
         let Some(set) = self.instances.get(id).map(|one| one.shard_set) else { return };
         shards.iter().for_each(|shard| self.start_move(*shard, set, None));
@@ -170,12 +175,14 @@ impl Placement {
         }
     }
 
-    /// Lets `plan` change the placement of the sets, and moves every shard to its set there.
+    /// Calls `plan` on a simplified placement in which each shard set is a single instance. Then
+    /// starts to move every shard that `plan` has given to another set.
     pub(super) fn plan_sets(
         &mut self,
         plan: impl FnOnce(&mut Self) -> Result<(), BadChange>,
     ) -> Result<(), BadChange> {
-        // Only a replica that has been served can be the source of a move.
+        // An instance that is still initializing has never served its shards, and so cannot be the
+        // source of a move.
         let ids = self.instances.keys().filter(|id| self.is_initializing(id));
         let ids: Vec<String> = ids.cloned().collect();
         if !ids.is_empty() {
@@ -196,7 +203,8 @@ impl Placement {
         Ok(())
     }
 
-    /// Rejects an operation that could take the last shard from a member of a set that stays.
+    /// Fails while any shard is moving. It guards operations that redistribute shards among the
+    /// shard sets: during moves, they could leave a member of a remaining set without any shard.
     pub(super) fn check_not_moving(&self) -> Result<(), BadChange> {
         if self.moving_count() > 0 { Err(BadChange::SetsDuringMoves) } else { Ok(()) }
     }
@@ -297,8 +305,10 @@ impl Placement {
         Ok(Instance { shard_set: old.shard_set, ..best.clone() })
     }
 
-    /// Makes all shards leave the instance `id`. It may be dead, and no shard can be frozen while
-    /// an owner that stays is down. So its replicas move before those that go to another set.
+    /// Moves all shards off the instance `id`, which `new` replaces. `id` may be dead, and a
+    /// shard's move cannot finish while a replica that is not moving is down. So if another replica
+    /// of a shard is moving to another shard set, that move is canceled, and the replica on `id`
+    /// moves first.
     fn hand_over(&mut self, id: &str, new: &Instance) -> Result<(), BadChange> {
         let sets = self.owning_sets();
         for replica in self.instances[id].shards.clone() {
@@ -324,8 +334,8 @@ impl Placement {
         Ok(())
     }
 
-    /// Takes back the moves from or to the sets of `ids`, or all moves if there are none. A shard
-    /// that has a replica in its new set already goes on moving.
+    /// Cancels the moves from or to the shard sets of the instances `ids`, or all moves if `ids` is
+    /// empty. A shard that already has a complete replica in its new set keeps moving.
     pub(super) fn cancel_in_sets(&mut self, ids: &[String]) -> Result<(), BadChange> {
         let named: BTreeSet<u32> = btree::set(ids.iter().map(|id| self.instances[id].shard_set));
         let is_named = |one: &Instance| named.is_empty() || named.contains(&one.shard_set);

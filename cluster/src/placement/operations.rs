@@ -57,8 +57,8 @@ fn ids(instances: &[Instance]) -> Vec<String> {
 }
 
 impl Placement {
-    /// Checks that the instances of `operation` exist or are absent, and that new ones are in
-    /// `zone`.
+    /// Checks that the instances which `operation` changes or removes exist, that those it adds do
+    /// not exist yet, and that at least one of the added is in `zone`.
     pub fn check_names(&self, operation: &Operation, zone: &str) -> Result<(), BadChange> {
         let existing = match operation {
             Operation::Cancel(ids) => ids.clone(),
@@ -151,7 +151,9 @@ impl Placement {
         Ok(next)
     }
 
-    /// Applies `operation` to a mirrored placement. `available` is the result of that guard.
+    /// Applies `operation` to a mirrored placement. `available` is the result of the caller's check
+    /// that all shards are available. Its error is returned only for operations that would start
+    /// new moves.
     fn apply_to_sets(
         &mut self,
         operation: &Operation,
@@ -238,7 +240,8 @@ impl Placement {
         self.insert_empty(candidates)?;
         let mut plan = Plan::new(self);
         let staying = self.staying(leaving);
-        // A candidate also takes over the copies in progress.
+        // With candidates, do not return shards that were moving to a leaving instance to their
+        // source: a candidate takes over those moves too.
         plan.empty(leaving, if candidates.is_empty() { &staying } else { &[] })?;
         plan.distribute(&ids(candidates));
 
@@ -313,9 +316,12 @@ impl Placement {
         plan.write(self)
     }
 
-    /// Gives a placement whose instances have their recorded shards the replicas that it lacks:
-    /// those that no instance had served. If shards had moved, one replica of a shard is copied.
-    /// Other replicas are available at once on instances without shards, which bootstrap them.
+    /// Completes a lost placement that is being rebuilt from the record of which instance served
+    /// which shards, by adding the replicas that no instance had served.
+    ///
+    /// If the old placement `had_moves` and a shard lacks just one of several replicas, that
+    /// replica is copied as in a move. All other added replicas are marked available at once,
+    /// preferably on instances without shards, which bootstrap their data.
     pub(crate) fn complete(&mut self, had_moves: bool) -> Result<(), BadChange> {
         let mut counts = vec![0_u32; self.shards as usize];
         for (_, shard) in all(self).filter(|(_, shard)| shard.is_held()) {

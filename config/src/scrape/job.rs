@@ -304,7 +304,7 @@ impl Job {
         let all = Inherited { own, globals };
         let (interval, timeout) = all.interval_and_timeout()?;
         let fallback = all.word("fallback_scrape_protocol", &PROTOCOLS.map(|(name, _)| name))?;
-        // As in Prometheus, an empty path is the root.
+        // As in Prometheus, a `metrics_path` that is present but empty means `/`, not `/metrics`.
         let has_path = own.entries().iter().any(|entry| entry.key == "metrics_path");
         let default_path = if has_path { "" } else { "/metrics" };
 

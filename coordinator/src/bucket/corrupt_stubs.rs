@@ -12,7 +12,8 @@ use m3_shard::block::{BlockName, ObjectId, ObjectRef};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl BucketManager {
-    /// Writes corrupt stubs again. One that fails does not stop the others.
+    /// Rebuilds corrupt stubs (local index files of objects) from their objects in the bucket. A
+    /// failure does not stop the others, and the first error is returned.
     pub(super) async fn restore_stubs(
         &self,
         inventory: &Inventory,
@@ -39,7 +40,8 @@ impl BucketManager {
                 object.ok_or_else(|| BucketError::UnknownStub(file.name.corrupt_name()))?;
             let job = Job::Restore { name: file.name, object, shards: self.held_shards() };
             self.run_round(file.namespace, None, |_| vec![job]).await?;
-            // It was not among the objects that were checked.
+            // The last check of this node's objects in the bucket skipped this one, since its stub
+            // (local index file) was corrupt. So have the check repeated.
             self.is_verified.set(false);
         }
 
@@ -48,7 +50,8 @@ impl BucketManager {
         Ok(())
     }
 
-    /// Removes the corrupt stubs of an object that is missing or corrupt as well.
+    /// Gives up the object `id` at the operator's request, by removing its corrupt stubs (local
+    /// index files). Fails unless the object in the bucket is itself missing or corrupt.
     pub(super) async fn forget_corrupt_stubs(&self, id: ObjectId) -> Result<(), BucketError> {
         let _purging = self.purging.acquire(1).await;
         let mut corrupt = BTreeSet::new();
@@ -73,13 +76,16 @@ impl BucketManager {
     }
 
     async fn remove_corrupt_stub(&self, file: CorruptFile) -> Result<(), BucketError> {
-        // A core that found the file gone without knowing why would take it for expired.
+        // First tell all cores to stop reading the corrupt file. A core that found it missing
+        // without being told would assume that it had expired.
         self.port.call_all(|back| CoreTask::Exclude(file, back).into()).await?;
         self.port.call_all(|back| CoreTask::RemoveCorrupt(file, back).into()).await?;
         Ok(())
     }
 
-    /// The objects that this directory's claims name for corrupt stubs.
+    /// Finds the object that each corrupt stub (local index file) refers to. The stubs cannot be
+    /// read, so it looks them up in the claims in the bucket, which list each node's stubs and
+    /// objects.
     async fn objects_of(
         &self,
         corrupt: &BTreeSet<CorruptFile>,
@@ -92,7 +98,9 @@ impl BucketManager {
         let (own, others): (Vec<_>, Vec<_>) =
             claims.into_iter().partition(|one| one.holder() == holder.directory);
 
-        // A copied directory has a new id. In a cluster, other nodes use the same file names.
+        // A copied data directory has a new id, so its files may be listed only in the claims
+        // (lists of needed objects) of another directory. Use those only if they agree, and only on
+        // a standalone node: in a cluster, other nodes use the same file names for other objects.
         let inherited = |file| {
             let objects = others.chunks(1).filter_map(|claim| object_of(claim, file));
             let mut objects = btree::set(objects);
@@ -103,7 +111,8 @@ impl BucketManager {
     }
 }
 
-/// The object that claims name for a stub, or for one that it was rewritten from.
+/// The object that `claims` (lists of needed objects) record for the stub file `file`, or for an
+/// earlier version of that file.
 fn object_of(claims: &[StoredClaim], file: &CorruptFile) -> Option<ObjectRef> {
     let namespaces = claims.iter().rev().flat_map(|one| &one.claim.namespaces);
     let mut stubs = namespaces.filter(|of| of.number == file.namespace.0).flat_map(|of| &of.stubs);

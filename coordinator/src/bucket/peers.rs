@@ -135,7 +135,8 @@ impl BucketManager {
         let listed = response.map_err(|error| BucketError::Peer(error.into()))?.objects;
 
         let mut peers = self.peers.borrow_mut();
-        // The first list after this node's start is no sign that the peer is uploading.
+        // A changed list of objects shows that the peer is uploading, which `changed_at` records.
+        // The first list received since this node started is no such change.
         let is_first = !peers.lists.contains_key(id);
         let list = listed.map(|list| match known.filter(|known| known.digest == list.digest) {
             Some(known) => Rc::new(ObjectList { offers: known.offers.clone(), ..list }),

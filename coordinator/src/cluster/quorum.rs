@@ -88,7 +88,7 @@ impl<'a> Retries<'a> {
         Self { cluster, timeout, epoch, until, last, done: 0, has_met_stale: false }
     }
 
-    /// Takes note of why an attempt failed.
+    /// Records why an attempt failed. After an outdated placement, retries go on for longer.
     pub(crate) fn note(&mut self, cause: Cause) {
         self.has_met_stale |= cause == Cause::StalePlacement;
     }
@@ -186,7 +186,8 @@ impl Cluster {
         self.owns_address.load(Ordering::Relaxed)
     }
 
-    /// Whether a node that is up has had other namespaces or rules for some time.
+    /// Whether `node` is up, and for some time has had namespaces or rules that differ from this
+    /// node's.
     #[must_use]
     pub fn has_other_settings(&self, node: &str) -> bool {
         let peer = self.links.peer(node).filter(|peer| peer.is_up && !self.is_me(node));

@@ -46,7 +46,8 @@ impl Deleter {
             let number = self.next_number(&before, 1);
             let after = tombstones::leave(&before, number, &shards, &last_files);
             if let Err(error) = self.replace_tombstones(namespace, after.clone()).await {
-                // The file may have been replaced all the same.
+                // The write may have replaced the tombstone file despite the error, so the cores
+                // must use the new tombstones anyway.
                 self.send_tombstones(namespace, after).await?;
                 written = Err(error);
             }
@@ -63,9 +64,11 @@ impl Deleter {
         cores.is_ok_and(|cores| cores.into_iter().all(|is_done| is_done))
     }
 
-    /// Has all cores number their next files above the last file of any core. A file from another
-    /// node keeps its shard range, so a tombstone may compare it with the last file of another core
-    /// than the one that numbered it.
+    /// Has all cores number their next block files above the highest number on any core.
+    ///
+    /// A tombstone covers the files up to a number that it records for each core. A file copied
+    /// from another node keeps its shard range, so it may be checked against the number of another
+    /// core than the one that numbered it. So the numbers must be comparable between cores.
     ///
     /// # Errors
     /// The node is stopping.
@@ -77,7 +80,8 @@ impl Deleter {
         Ok(())
     }
 
-    /// Rewrites the block files that have freed shards; never returns.
+    /// Periodically rewrites block files to remove the data of shards that this node no longer
+    /// stores. Never returns.
     #[boxed]
     pub async fn rewrite_freed_always(&self) {
         let mut logged = None;
@@ -93,8 +97,8 @@ impl Deleter {
         }
     }
 
-    /// Rewrites some files, and drops the tombstones of freed shards once no file has any.
-    /// Deletions go on meanwhile.
+    /// Rewrites some block files without the shards that have moved away from this node. Once no
+    /// file has such data, drops the tombstones that hid it. Deletions of series may run meanwhile.
     async fn rewrite_freed(&self, namespace: NamespaceId) -> Result<(), CoordinatorError> {
         if self.node.deleter.tombstones(namespace).iter().all(Tombstone::is_deletion) {
             return Ok(());
@@ -102,13 +106,15 @@ impl Deleter {
 
         let _purging = self.purging.acquire(1).await;
         let last = {
-            // Between two turns all cores have the same tombstones.
+            // Tombstones change only under this lock, so while it is held all cores have the same
+            // ones.
             let _turn = self.turn.acquire(1).await;
             let each = self.node.deleter.tombstones(namespace);
             each.last().map_or(0, |last| last.number)
         };
 
-        // Files remember the number up to which they are clean, so none is used again.
+        // A file records the tombstone number up to which it is clean, so the numbers of the
+        // tombstones that are dropped below must not be reused.
         self.last_number.update(|known| known.max(last));
 
         let message = |back| Message::Free(FreeMessage::Rewrite(namespace, back));
@@ -125,7 +131,7 @@ impl Deleter {
         Ok(())
     }
 
-    /// Does this core's part.
+    /// Handles one step of freeing the shards that have left this node, for this core's data.
     pub(crate) async fn handle(&self, message: FreeMessage) {
         let node = &self.node;
         match message {
@@ -143,7 +149,8 @@ impl Deleter {
     }
 
     async fn drop_shards(&self, shards: &ShardSet) -> Result<FileNumber, DeleteError> {
-        // The shards of a recreated placement are served without a copy.
+        // Check again that the node does not serve these shards: a placement that is deleted and
+        // created again can make it serve them at once, without a move that copies them here.
         let serves = || {
             let Some(cluster) = self.cluster.get() else { return false };
             let Some(layout) = cluster.layout() else { return false };
@@ -151,7 +158,8 @@ impl Deleter {
         };
         let last_file = self.node.deleter.drop_shards(shards, serves).await?;
 
-        // Saved digests are checked against the block files only, and may count dropped samples.
+        // Save the repair digests now. The saved ones may still include the dropped samples, and a
+        // restart would not notice, since it checks them only against the block files.
         self.node.digests.save().await?;
         Ok(last_file)
     }

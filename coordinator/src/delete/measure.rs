@@ -23,7 +23,10 @@ pub struct Measurement {
 }
 
 impl Deleter {
-    /// Measures a change on all nodes. In a cluster it must change only the policy in force.
+    /// Measures on all nodes how much data a change of retention would hide.
+    ///
+    /// In a cluster only the new retention policy is sent to the other nodes, so `change` must
+    /// start from the policy in force and change nothing else.
     #[boxed]
     pub async fn measure_retention(
         &self,
@@ -36,7 +39,8 @@ impl Deleter {
         };
         let topology = &cluster.placed_layout_of(Side::Storage)?.topology;
 
-        // Aggregators report nothing, but their response shows that they know retention rules.
+        // Ask the aggregator nodes too. They have nothing to report, but a response shows that
+        // their release supports retention rules.
         let layouts: Vec<_> = cluster.layouts().collect();
         let nodes = btree::set(layouts.iter().flat_map(|of| of.topology.storing()));
         let ask = |node: Arc<str>| {
@@ -71,7 +75,7 @@ impl Deleter {
         Ok(Measurement { report, failures })
     }
 
-    /// Measures a change on this node alone.
+    /// Measures how much of this node's data a change of retention would hide.
     #[boxed]
     pub async fn measure_node(
         &self,

@@ -106,7 +106,7 @@ impl Link {
     async fn connect_forever(self: Rc<Self>) {
         let endpoints = &self.options.endpoints;
 
-        // Nodes begin at different endpoints.
+        // Pick the first endpoint by the clock, so that nodes spread over the members of etcd.
         let mut next = time::wall_ns().unsigned_abs() as usize % endpoints.len();
         let mut failed = 0;
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);

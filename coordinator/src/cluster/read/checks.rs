@@ -29,7 +29,9 @@ const ARRIVES_WITHIN: Duration = Duration::from_millis(20);
 const CURSORS_KEPT_FOR: Duration = Duration::from_millis(500);
 
 impl Cluster {
-    /// The digest of `second`, if this node has every write in `periods` that it has acknowledged.
+    /// Checks whether this node has every write in `periods` that the replica `second` has
+    /// acknowledged, so that a read needs no samples from it. If so, returns the digest of that
+    /// replica's journal of writes. `None` if its samples must be fetched and merged.
     pub(crate) async fn has_all_of(
         &self,
         (layout, second): (&Layout, &Arc<str>),
@@ -93,7 +95,9 @@ impl Cluster {
         Ok(Some(digest))
     }
 
-    /// The cursors of all cores of this node in the journals of `second`; `None` if one lacks any.
+    /// How far each core of this node has caught up with the replica `second`, as positions
+    /// (cursors) in that replica's journals of writes. `None` if some core has no position yet. The
+    /// result is cached briefly.
     async fn cursors_in(
         &self,
         second: &Arc<str>,
