@@ -144,7 +144,8 @@ impl Export {
         })
     }
 
-    /// Warns if the series so far have deltas, which mean something else where they are imported.
+    /// Warns if the series exported so far include deltas (the increase in each interval), from
+    /// which a system that imports them may compute wrong rates.
     #[must_use]
     pub fn delta_warning(&self) -> Option<String> {
         let (metric, has_label) = self.reader.deltas.get()?;
@@ -250,7 +251,8 @@ impl Export {
     /// Plans the next day that may have samples; false if there is none.
     async fn begin_day(&mut self) -> Result<bool, CoordinatorError> {
         let now_ms = Timestamp(self.reader.fetcher.node.now_ns()).to_ms();
-        // The range doubles until it has samples, and is then halved down to their first day.
+        // Skip empty days quickly: double the searched range while it has no samples. Once it has
+        // some, halve it until only their first day is left.
         let mut days = 1;
         let mut days_max = i64::MAX;
 
@@ -404,7 +406,7 @@ impl PieceReader {
                 matchers: matchers.clone(),
                 start_ms,
                 end_ms,
-                // A read counts a limit as exceeded when it is reached.
+                // Add 1, since a read treats a limit as exceeded as soon as it is reached.
                 series_max: series_max.saturating_add(1),
                 cut: false,
                 samples_max,

@@ -120,7 +120,7 @@ impl RequestLimits {
         self.budget.as_ref()?.owner()
     }
 
-    /// The tenant of the read, if it sees no series of others.
+    /// The tenant of the read, if the read can see only that tenant's series.
     pub(crate) fn exclusive_tenant(&self) -> Option<&str> {
         self.owner().filter(|owner| owner.is_exclusive).map(|owner| owner.account.name.as_str())
     }

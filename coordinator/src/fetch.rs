@@ -224,7 +224,8 @@ impl Fetcher {
         self.sources_of(fetch, &[], range)
     }
 
-    /// As [`Self::sources`], for a selector that may name a tenant.
+    /// Chooses the namespaces that serve a read of `range`, like [`Self::sources`]. The choice also
+    /// considers the tenant that `matchers` may select.
     pub(crate) fn sources_of(
         &self,
         fetch: &FetchOptions,

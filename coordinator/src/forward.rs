@@ -190,7 +190,9 @@ impl Forwarder {
         self.fetcher.port.call_all(message).await.map(drop)
     }
 
-    /// As [`WindowStatuses::set_closed`], for all targets.
+    /// Records for every target that all cores have closed the forwarding windows up to
+    /// `closed_ns`, and that those up to `due_ns` are due to be sent. See
+    /// [`WindowStatuses::set_closed`].
     pub fn set_closed(&self, closed_ns: i64, due_ns: i64) {
         for target in self.targets() {
             if let Some(progress) = self.progress(target) {
@@ -303,9 +305,10 @@ impl Forwarder {
 
         while from_ns <= last_ns && from_ns < i64::MAX {
             let range_ns = (from_ns, last_ns.min(from_ns.saturating_add(span_ns - 1)));
-            // Tell the target which time the samples are from, also for a backlog (samples
-            // postponed because their tenant was throttled). A backlog has all samples of its time
-            // span, and the target needs that time to keep them from undoing a deletion.
+            // Tell the target the start of the samples' time window, which it needs to keep
+            // forwarded samples from undoing a deletion. Late samples have no window. A backlog
+            // (samples postponed because their tenant was throttled) has one, since it has all
+            // samples of its time span.
             let has_windows = request.omits_late || request.is_backlog;
             let window_ms = has_windows.then(|| Timestamp(from_ns).to_ms());
             let deferred = request.deferred.as_ref().map(|of| Rc::new(Deferred::new(of, range_ns)));
@@ -320,7 +323,8 @@ impl Forwarder {
 
             let mut chains = batch.finish();
             if request.is_backlog {
-                // Concurrent requests would only compete for the tenant's rate.
+                // Send a backlog's requests one after the other. The target throttles their tenant,
+                // so concurrent requests would only compete for its rate limit.
                 chains = vec![chains.into_iter().flatten().collect()];
             }
 

@@ -38,7 +38,8 @@ impl GraphiteEngine {
         Self { engine, searcher: Searcher::new(Rc::clone(&fetcher)), fetcher }
     }
 
-    /// Runs `work` as one query: once there is memory, and until its deadline.
+    /// Runs `work` as one query: it starts once the node has memory for it, and fails at the
+    /// request's deadline.
     pub async fn run<T>(
         &self,
         request: &GraphiteRequest,

@@ -73,8 +73,8 @@ impl Avoidance {
         now.since(self.since) < self.span
     }
 
-    /// Whether reads still avoid the node, or stopped doing so less long ago than the avoidance
-    /// lasted. A new fault then counts as a repetition.
+    /// Whether reads still avoid the node, or stopped only recently: after an avoidance of 10 s,
+    /// for another 10 s. A new fault in that time counts as a repetition.
     fn is_recent(&self, now: Monotonic) -> bool {
         now.since(self.since) < 2 * self.span
     }
@@ -200,7 +200,8 @@ impl Health {
         self.nodes.load().get(node).is_some_and(|health| health.report.is_at_memory_limit)
     }
 
-    /// Calls `plan` with the penalties of the replicas; with `None` if all are healthy.
+    /// Calls `plan` with a function that gives the penalty for reading from a replica, which is
+    /// higher the less healthy the replica is. Passes `None` instead if all nodes are healthy.
     pub(crate) fn with_penalty<T>(
         &self,
         now: Monotonic,

@@ -226,7 +226,8 @@ impl Coordinator {
         self.fetcher.remotes.get_or_init(|| remotes);
     }
 
-    /// See [`Remotes::rule_metrics`]; `None` without remotes.
+    /// The metrics that this site's rules write, which are read here even if their labels say that
+    /// a remote owns them ([`Remotes::rule_metrics`]). `None` without remotes.
     #[must_use]
     pub fn rule_metrics(&self) -> Option<&RefCell<Arc<remote::RuleMetrics>>> {
         self.fetcher.remotes.get().map(|remotes| &remotes.rule_metrics)
@@ -291,7 +292,7 @@ impl Coordinator {
         file::disk_space(&self.node.log().options().dir).await.ok()
     }
 
-    /// The counters of the calls.
+    /// A copy of this core's statistics about the requests that its coordinator has handled.
     #[must_use]
     pub fn stats(&self) -> CallStats {
         self.stats.borrow().clone()

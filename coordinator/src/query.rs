@@ -100,7 +100,8 @@ impl QueryEngine {
         self.run(&request.fetch, async |permit| self.evaluate_new(request, permit).await).await
     }
 
-    /// Runs the work of a query once there is memory, until its deadline, and counts it.
+    /// Waits until the node has memory for a query, runs its `work` within the timeout, and records
+    /// the outcome and duration in the statistics.
     pub(crate) async fn run<T>(
         &self,
         fetch: &FetchOptions,
@@ -332,7 +333,8 @@ impl QueryEngine {
             }
             shown_max = None;
         } else if plan.has_aggregation() && self.fetcher.series_max(fetch).is_none() {
-            // The result is small however many series go into it. Memory and time bound the work.
+            // Lift the default limit on series: an aggregation's result is small however many
+            // series go into it. The memory limit and the timeout still bound the work.
             context.limits.series = u64::MAX;
         }
         shown_max
@@ -449,8 +451,8 @@ impl QueryEngine {
     }
 }
 
-/// Whether an error may come from a limit on memory or samples. For errors from outside the PromQL
-/// evaluation only, where `Execution` has no other cause.
+/// Whether an error may come from a limit on memory or samples. Do not pass errors of the PromQL
+/// evaluation itself: only outside it does `Execution` always mean an exceeded limit.
 const fn may_be_of_size(error: &CoordinatorError) -> bool {
     matches!(
         error,

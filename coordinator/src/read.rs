@@ -276,7 +276,8 @@ impl Reader {
         self.check_storage::<R>(&primary, results?)
     }
 
-    /// Has a node serve a request from all of its own data, as [`Self::read_after_deletions`] does.
+    /// Has `node` serve a request from all of its own data, not restricted to some shards. It first
+    /// applies the deletions known to the replicas `second` ([`Self::read_after_deletions`]).
     pub(crate) async fn read_node<R: ToOwner + ReadRpc>(
         &self,
         (node, second): (&Arc<str>, &[Arc<str>]),
@@ -552,7 +553,7 @@ impl Reader {
         cluster.check_intact(&periods).await?;
         let result = read.await?;
 
-        // The read may be the one that found the corruption.
+        // Check again, since this read may itself have found a corrupt file.
         cluster.check_intact(&periods).await?;
         cluster.check_still_held(epoch).map_err(stale)?;
         Ok(result)
@@ -573,8 +574,9 @@ impl Reader {
         }
     }
 
-    /// Like [`Self::own_changes`]. Without a tenant or metrics, it sends every core a message, so
-    /// that the response also proves that no core hangs.
+    /// This node's counters of changes to old samples, for the result cache
+    /// ([`Self::own_changes`]). If `request` names no tenant and no metrics, it asks every core by
+    /// message, so that the response also proves that no core hangs.
     pub(crate) async fn ask_for_changes(&self, request: GetChanges) -> Result<Vec<Change>, Gone> {
         if request.tenant.is_some() || !request.metrics.is_empty() {
             return Ok(self.own_changes(request.tenant.as_deref(), &request.metrics));

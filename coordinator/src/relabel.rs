@@ -228,7 +228,8 @@ impl Rules {
     pub fn apply(&self, labels: &Labels, fixed: &Labels) -> Result<Option<Labels>, RelabelError> {
         let Some(mut draft) = self.draft_of(labels)? else { return Ok(None) };
 
-        // A `labelkeep` must not turn deltas into a cumulative counter.
+        // Restore the label `__temporality__` if a rule such as `labelkeep` has removed or changed
+        // it. Without it, deltas would be taken for a cumulative counter.
         let temporality = labels.get(TEMPORALITY).map(|value| (TEMPORALITY, value));
         for (name, value) in fixed.iter().chain(temporality) {
             draft.set(name.into(), value.into())?;

@@ -150,7 +150,8 @@ impl Remotes {
         tenants.into_iter().flatten().any(is_owner)
     }
 
-    /// Whether a selector names one of the [`Self::rule_metrics`], or has a pattern for one.
+    /// Whether a selector's metric name, or its regular expression for the name, matches a metric
+    /// that this site's rules write ([`Self::rule_metrics`]).
     pub(crate) fn selects_rule_metric(&self, selector: &[Matcher]) -> bool {
         let metrics = self.rule_metrics.borrow();
         let of_name = |op| selector.iter().find(|one| one.name == METRIC_NAME && one.op == op);

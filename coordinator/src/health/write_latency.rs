@@ -53,7 +53,8 @@ impl WriteLatency {
             return Some(hung);
         }
 
-        // Without enough writes, a node that has just started would seem to have the fastest disk.
+        // Report nothing until enough writes were timed. The unused entries are zero, so a node
+        // that has just started would seem to have the fastest disk.
         let has_enough = self.count.load(Relaxed) >= WRITES_KEPT - 1;
         age(&self.last_ended).filter(|age| has_enough && *age < VALID_FOR)?;
         let mut took_ns = self.took_ns.each_ref().map(|took_ns| took_ns.load(Relaxed));

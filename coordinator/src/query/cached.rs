@@ -38,7 +38,8 @@ impl QueryEngine {
             return self.evaluate_uncached(request, &[], permit).await;
         };
 
-        // Read the time before the query runs, since samples may arrive meanwhile.
+        // Determine up to which time results are cacheable before the query runs. A later time
+        // could cover samples that arrive while it runs, and that it misses.
         let cacheable_ms = self.cacheable_ms();
         let refresh = Refresh { request, key: &key, last_ms, cacheable_ms, permit };
         if let Some(kept) = cache.find(&key, request.start_ms)
@@ -175,8 +176,8 @@ impl QueryEngine {
         let cache = &self.shared.results;
         let Some(sources) = self.sources_like(request, &kept.origin) else { return Ok(None) };
 
-        // Infos do not say which steps caused them. So at least one step is evaluated again, and
-        // must raise the same infos.
+        // Info annotations do not say which steps caused them, so the cached ones may not apply to
+        // this range. So at least one step is evaluated again, and must raise the same annotations.
         let mut known_ms = kept.end_ms;
         if !kept.infos.is_empty() {
             known_ms = known_ms.min(last_ms.saturating_sub(key.step_ms));
@@ -385,7 +386,7 @@ mod tests {
         assert_eq!(until(output(Some(7_200_000)), 7_199_999), Some(3_600_000));
         assert_eq!(until(output(Some(7_200_000)), -1), None);
 
-        // `offset -30m` needs samples after its last step, though before the requested end.
+        // A query with `offset -30m` reads samples from after its last step, so it is not cached.
         assert_eq!(until(output(Some(9_000_000)), i64::MAX), None);
     }
 }

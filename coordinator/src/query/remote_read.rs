@@ -140,7 +140,8 @@ impl QueryEngine {
             stats.bytes += output.series.iter().map(bytes_of).sum::<u64>();
         }
         stats.series_waited = if waits { stats.series_with_samples } else { 0 };
-        // In the protobuf form samples take about as much memory as here; the JSON form takes more.
+        // Reserve twice the samples' size for the response. Protobuf takes about as much as the
+        // samples in memory, and JSON takes more.
         let bytes = 2 * stats.bytes;
         self.fetcher.hold(&mut notes, bytes)?;
         Ok((outputs, notes))
@@ -285,7 +286,8 @@ impl QueryEngine {
         }
 
         notes.add_unmet(unmet);
-        // Remote read and federation have no place for warnings in their bodies.
+        // Report missing files in `limited` too, which becomes a response header. The bodies of
+        // remote read and federation have no place for warnings.
         notes.limited.extend((!missing.is_empty()).then_some(Limited::MissingFiles));
         notes.warnings.extend(missing);
 

@@ -144,7 +144,8 @@ impl Reader {
                         return Err(CoordinatorError::Consistency(why));
                     }
                 }
-                // The work chose its namespaces from an outdated catalog.
+                // The namespaces have changed while `work` ran, so it may have read the wrong ones.
+                // Run it again.
                 Ok(_) if namespaces != cluster.node.catalog().namespaces_digest => {}
                 done => return Ok((done?, unmet)),
             }

@@ -41,8 +41,8 @@ impl<'a> Draft<'a> {
             is_set: false,
         }));
 
-        // A target's labels may exceed the usual limit from the start, and `labelmap` may copy them
-        // all.
+        // Allow at least twice the initial size: a scrape target's labels may exceed the usual
+        // limit from the start, and `labelmap` may copy them all.
         let bytes = all.iter().map(Label::bytes).sum();
         Self { labels: all, bytes, bytes_max: WORKING_BYTES_MAX.max(2 * bytes) }
     }

@@ -324,7 +324,8 @@ impl<'a> SiteFanOut<'a> {
                 value.push(series);
             }
 
-            // The body of a remote read has no place for warnings.
+            // The body of a remote read response has no place for warnings, so a remote reports
+            // incomplete results only in a header (`limited`). Turn those into warnings.
             let name = &asked.remote.options.name;
             let warning = |entry| format!("remote site {name}: results are limited: {entry}");
             reply.warnings.extend(reply.limited.iter().take(NOTES_MAX).map(warning));

@@ -59,9 +59,9 @@ pub(crate) fn merge(first: &mut DetailedSeries, later: DetailedSeries, is_counte
     let stretches: Vec<&[Live]> = own.chunk_by(is_continuous).collect();
     let is_own_scrape = is_own_scrape(&stretches, &other);
 
-    // If the other source is a separate scrape, ignore its samples within one scrape interval of
-    // the first source's. The range of the read may just have cut off the first source's next
-    // sample, which is no reason to switch.
+    // If the second source scraped the target itself, instead of having a copy, ignore its samples
+    // within one scrape interval of the first source's. Such a sample is no sign of a gap in the
+    // first source, whose next sample may just lie outside the range of the read.
     let margin_ms = if is_own_scrape { interval_ms.min(INTERVAL_MAX_MS) - 1 } else { 0 };
     let covered = cover(&mut first.series, (&stretches, &other), margin_ms);
     debug_assert!(covered.is_sorted_by_key(|range| *range.end()), "covered ranges ascend");
@@ -144,8 +144,8 @@ fn is_own_scrape(stretches: &[&[Live]], other: &[Live]) -> bool {
     let interval_ms = median_step_ms(other).filter(|ms| *ms >= INTERVAL_MIN_MS).unwrap_or(0);
     let reach_ms = interval_ms.min(INTERVAL_MAX_MS) * 3 / 4;
     stretches.iter().any(|stretch| {
-        // A stretch of one sample has no length. It overlaps the other scrape if that has a sample
-        // within three quarters of an interval.
+        // A run (stretch) of a single sample spans no time, so no other sample could fall within
+        // it. Widen it by three quarters of a scrape interval on each side.
         let reach_ms = if stretch.len() == 1 && !has(other, &stretch[0]) { reach_ms } else { 0 };
         let from_ms = stretch[0].0.saturating_sub(reach_ms);
         let until_ms = stretch[stretch.len() - 1].0.saturating_add(reach_ms);

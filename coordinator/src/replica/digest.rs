@@ -8,7 +8,9 @@ use m3_dbnode::replica::Period;
 use m3_io::{CoreId, all_arrived, oneshot};
 
 impl Replica {
-    /// This core's cursors in the journals of a node; `None` if it lacks one.
+    /// How far this core has caught up with the replica `node`: its position (cursor) in the
+    /// journal of recent writes of each core of that node. `None` if a position is missing, or if
+    /// `epoch` is not that of the current placement.
     pub(super) fn cursors(&self, node: &str, epoch: i64) -> Option<Vec<JournalCursor>> {
         let cluster = &self.cluster;
         cluster.check_epoch(epoch).ok()?;
@@ -24,16 +26,20 @@ impl Replica {
         cursors.collect::<Option<Vec<_>>>().filter(|all| !all.is_empty())
     }
 
-    /// A node that may not be read returns `None` here, and gives the reason when its samples are
-    /// requested.
+    /// Serves a digest read: lists the batches that this node has stored since the requester's
+    /// positions in its journals of recent writes, so that the requester can tell whether it lacks
+    /// samples. `None` makes the requester ask for the samples themselves. A node that must not be
+    /// read returns `None` too, and then rejects that second request with the reason.
     pub(super) async fn read_digest(&self, request: ReadDigest) -> Option<JournalDigest> {
         let ReadDigest { owners, periods, cursors, settings, epoch, tenant, metrics } = request;
         let cluster = &self.cluster;
-        // These checks come before the journals, which list what was restored until then.
+        // Check that the node is readable and intact before reading the journals of recent writes.
+        // Samples that were restored before the checks passed are then listed in them.
         self.check_readable(owners, epoch, settings).ok()?;
         cluster.check_intact(&periods).await.ok()?;
         if self.node.has_unrecovered_loss() {
-            // Its warning comes with its samples.
+            // Make the requester fetch the samples, since only that response has the warning about
+            // this node's lost data.
             return None;
         }
         let changes = self.reader.own_changes(tenant.as_deref(), &metrics);

@@ -60,8 +60,9 @@ pub(super) fn merge(first: &mut DetailedSeries, mut later: DetailedSeries) -> bo
     }
     retain(&mut later.series, |ms| copies.binary_search(&ms).is_err());
 
-    // Two equal sums were taken for copies of each other. But if the two clusters have no OTLP
-    // export in common, they probably have no copies, and just counted the same amount.
+    // Equal sums at the same time were counted once above, as copies of each other. But if the two
+    // clusters have no OTLP export in common, the sums are probably separate counts that happen to
+    // be equal, and one of them was lost.
     let [own_ns, later_ns] = [&*first, &later].map(|of| of.details.points_ns.as_slice());
     is_doubtful |= has_equal_sums && relate(own_ns, later_ns) == Relation::Distinct;
 

@@ -54,7 +54,8 @@ impl Replica {
                     }
                 }
 
-                // A core evicts them in their order of arrival.
+                // Store the exemplars oldest first, since a core evicts them in their order of
+                // arrival.
                 exemplars.sort_by_key(|one| one.exemplar.timestamp);
                 let late = LateExemplarPolicy::Accept;
                 let request = StoreExemplars { namespace, late, exemplars, epoch: 0 };
@@ -71,8 +72,9 @@ impl Replica {
         Ok(())
     }
 
-    /// Learns how far windows are computed and forwarded, which only the `leaving` nodes may know,
-    /// and takes over the late samples of all `sources`.
+    /// During a shard move, learns how far downsampling and forwarding have progressed, which may
+    /// be known only to the `leaving` nodes that give up the shards. Also takes over from all
+    /// `sources` their records of late samples, which still have to be downsampled or forwarded.
     pub(super) async fn take_over_windows(
         &self,
         leaving: BTreeSet<&Arc<str>>,
