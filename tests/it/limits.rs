@@ -290,7 +290,8 @@ fn limits_of_all_queries_change_while_the_node_runs() {
     assert_eq!(query(&[]).expect(200).header("m3-waited"), None);
 
     // The limit counts what queries have read within `lookbackSeconds`. Changing that time resets
-    // the count, so the next query is the first that counts.
+    // the count, so the query above does not count: the next one reads 20 of the 30 allowed, and
+    // the one after it exceeds the limit.
     set_query_limits(&node, &blocks(json!({ "limit": 30, "lookbackSeconds": 86400 })));
     query(&[]).expect(200);
     let rejected = query(&[]).expect(400).text();

@@ -67,14 +67,15 @@ struct Reader {
 }
 
 impl Reader {
-    /// `None` if a program is missing that the `commands` use.
+    /// Starts a node and creates a working directory, in which the manual's commands can run.
+    /// Returns `None` if a program that the `commands` use is not installed.
     fn new(commands: &str) -> Option<Self> {
         let dir = TempDir::new("reader");
         let used: Vec<_> = PROGRAMS.into_iter().filter(|name| commands.contains(name)).collect();
         let path = path_with(&used, &dir)?;
         let reader = Self { node: Node::start(&["--cores", "0"]), dir, path };
         fs::create_dir(reader.dir.path().join("backup")).unwrap();
-        // No progress meters, and an HTTP error fails the command.
+        // Configure curl to show no progress meter, and to fail on an HTTP error.
         fs::write(reader.dir.path().join(".curlrc"), "silent\nshow-error\nfail-with-body\n")
             .unwrap();
         Some(reader)
@@ -97,7 +98,8 @@ impl Reader {
             file.replace("0.0.0.0:7204", "127.0.0.1:0").replace("0.0.0.0:8125", "127.0.0.1:0");
         let file = file.replace("0.0.0.0:7507", "127.0.0.1:0");
 
-        // The node runs in another directory than its reader.
+        // Make the paths in the file absolute, since the node has another working directory than
+        // the manual's commands.
         let file = ["configFile: ", "\n  file: "].iter().fold(file, |file, key| {
             file.replace(key, &format!("{key}{}/", self.dir.path().display()))
         });
@@ -105,7 +107,8 @@ impl Reader {
         fs::write(self.dir.path().join(name), file).unwrap();
     }
 
-    /// Runs a block. Returns the output of the commands after the node's last restart.
+    /// Runs a shell code block of the manual. A line `m3ring -f FILE` restarts the test's node with
+    /// that file. Returns the output of the commands after the last such line.
     fn run(&mut self, block: &str) -> Output {
         let mut script = String::new();
         for line in block.lines() {
@@ -199,7 +202,8 @@ fn pattern_of(example: &str) -> String {
     example.split_whitespace().map(|word| if varies(word) { "..." } else { word }).collect()
 }
 
-/// Runs all blocks of a section.
+/// Runs all code blocks in one section of the manual. With `is_seeded`, the node first gets some
+/// example series.
 fn follow(section: &str, is_seeded: bool) {
     let is_build = |block: &str| BUILD_COMMANDS.iter().any(|start| block.starts_with(start));
     let is_file =
@@ -249,7 +253,8 @@ fn follow(section: &str, is_seeded: bool) {
 #[test]
 #[ignore = "system"]
 fn every_command_does_what_its_page_says() {
-    // Each section asks for its other programs.
+    // Only bash is required here. Each section of the manual checks for the other programs that it
+    // needs, and is skipped without them.
     if peer("bash").is_none() {
         return;
     }
@@ -276,8 +281,9 @@ fn the_api_page_lists_every_endpoint() {
     let document = node.client().get("/api/v1/openapi.yaml").expect(200).json();
     let page = include_str!("../../docs/api.md");
 
-    // All services have the same placement endpoints, Graphite's are also below a prefix, and the
-    // page says so.
+    // The page lists the placement endpoints only for `m3db`, and Graphite's endpoints only without
+    // their prefix, and explains the other variants in its text. So convert the node's paths to the
+    // listed form.
     let as_listed = |path: &String| {
         let path = path.trim_start_matches(GRAPHITE);
         path.replace("m3aggregator", "m3db").replace("m3coordinator", "m3db")
@@ -300,7 +306,8 @@ fn metrics_and_settings_have_the_names_that_the_manual_uses() {
     let Some(of_replica) = crate::cluster::metrics_text() else { return };
     let metrics = node.metrics_text() + &of_replica;
 
-    // The default directory, and a label for Thanos.
+    // These words look like metric names but are not: the default data directory, and a label for
+    // Thanos.
     let others = ["m3ring_data", "m3ring_node"];
 
     let shaped = [
@@ -320,7 +327,8 @@ fn metrics_and_settings_have_the_names_that_the_manual_uses() {
         let names = names.filter(|name| name.starts_with("m3ring_") && !others.contains(name));
         let unknown = names.filter(|name| !metrics.contains(*name));
         let keys = words(&text).filter_map(|word| word.split([':', ' ', '*']).next());
-        // A file may be named after a section, as `web.yml` is.
+        // Skip file names such as `web.yml`, which look like a key in a section of the
+        // configuration.
         let keys = keys
             .filter(|key| ![".json", ".yml", ".token"].iter().any(|end| key.ends_with(*end)))
             .filter(|key| key.split_once('.').is_some_and(|(first, _)| sections.contains(first)));
@@ -381,7 +389,7 @@ fn rules() -> &'static str {
 /// Sends the page's POST request to `endpoint`.
 fn create(client: &mut Client, page: &'static str, endpoint: &str) {
     let (path, body) = command(page, endpoint);
-    // As curl sends it by default.
+    // This is the content type that the page's curl command sends by default.
     let headers = [("Content-Type", "application/x-www-form-urlencoded")];
     client.send("POST", path, &headers, body.as_bytes()).expect(200);
 }
@@ -443,7 +451,8 @@ fn the_rules_do_what_the_text_says() {
     assert!(outputs.iter().all(|output| output["storagePolicy"] == "5m:2y"), "{explained}");
     assert_eq!(explain(json!({ "__name__": "debug_x" }))["originalStored"], false);
 
-    // The same by GET, in each way that a person would write a series in a URL.
+    // A GET request gives the same explanation as the POST, whether the series is written as a
+    // selector or as one parameter for each label.
     let selector = encode_form(&[(
         "match[]",
         "http_requests_total{service=\"shop\",code=\"200\",pod=\"shop-1\"}",

@@ -40,7 +40,8 @@ fn a_node_keeps_the_misread_names_that_have_data() {
     let now = now_ms();
     let mut node = start(&dir, &standalone(["'10'", "'true'", "'1.1'", "'false'"]));
     node.client().write("kept", &[(now, 42.0)]).expect(200);
-    // Only a backup records the node's name in the data directory.
+    // Wait for a backup, since only a backup records the node's name in the data directory, where
+    // the next start looks for it.
     node.wait_for_log("a backup is made");
     node.terminate();
     run(&dir, &["backup", "1.1"]);
@@ -57,8 +58,8 @@ fn a_node_keeps_the_misread_names_that_have_data() {
     assert!(!node.stderr().contains("progress is dropped") && !dir.path().join("010").exists());
     node.kill();
 
-    // A quoted name is used as written. Once data is stored under that name, the node also uses the
-    // name as written if the quotes are removed.
+    // A quoted name such as `'010'` is used as written. Once data is stored under `010`, the node
+    // keeps using `010`, and not the misread `10`, even if the quotes are removed.
     let mut node = start(&dir, &standalone(["'010'", "y", "'1.10'", "no"]));
     assert!(!node.stderr().contains("earlier versions") && dir.path().join("010").exists());
     assert_contains(&run(&dir, &["config"]), &["value: \"y\"", "\"name\":\"no\""]);

@@ -98,8 +98,9 @@ impl Twins {
                 assert_eq!(get(&self.merging), get(&self.reference), "{path}");
             }
 
-            // Merging must not make a series count against the limit if it has no sample in the
-            // queried blocks.
+            // The node that merges blocks must not hit the series limit more often than the
+            // reference node. So a series in a merged file must not count if it has no sample in
+            // the queried blocks.
             let path = format!("/api/v1/query_range?query=count(x)&step=1h&nocache=1&{range}");
             let limit = (1 + self.random.below(SERIES)).to_string();
             let headers =
@@ -107,8 +108,9 @@ impl Twins {
             let status = |node: &Node| node.client().send("GET", &path, &headers, b"").status;
             let of_merging = status(&self.merging);
 
-            // The reference counts all series of those blocks only when each block is one file.
-            // Until its compaction, it skips a new file whose samples lie outside the range.
+            // Retry, since the reference node may at first count fewer series: it skips a new
+            // file whose samples lie outside the range. Once each block is compacted into one file,
+            // it counts all series of the queried blocks.
             let what = format!("the reference responds {of_merging} to {path} with {limit} series");
             wait_until(&what, || of_merging <= status(&self.reference));
         }
@@ -162,7 +164,8 @@ fn a_short_read_of_a_period_counts_against_the_disk_limit_as_one_of_its_blocks()
     let mut node = Node::start(&["--io.workers", "1"]);
     let first_ms = (now_ms() / DAY_MS / 14 - 3) * 14 * DAY_MS;
 
-    // A day takes about 200 bytes, and the period 2,700.
+    // A day of these samples takes about 200 bytes, and the file merged from 14 days 2,700. So 20
+    // KiB allow about 100 queries only if each counts as reading one day.
     let times = (first_ms..first_ms + 14 * DAY_MS).step_by(HOUR_MS as usize);
     let samples = Vec::from_iter(times.map(|ms| (ms, (ms as f64).sqrt().sin())));
     node.client().remote_write(&numbered_body("m", 1, &samples)).expect(200);
@@ -217,7 +220,7 @@ fn a_size_limit_shortens_the_periods_and_holds() {
     let mut node = Node::start(&args);
     let today = now_ms() / DAY_MS;
 
-    // A day takes about 10 KiB, so that 180 fit.
+    // A day of samples takes about 10 KiB, so about 180 of the 300 days fit into the size limit.
     for day in today - 300..today {
         let times = (0..100).map(|at| day * DAY_MS + at * 60_000);
         let samples = Vec::from_iter(times.map(|ms| (ms, (ms as f64).sqrt().sin())));

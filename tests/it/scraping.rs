@@ -205,8 +205,9 @@ fn series_that_end_while_the_node_is_down_get_stale_markers() {
 #[test]
 fn a_removed_target_gets_stale_markers_and_a_removed_job_does_not() {
     let exporter = Exporter::start(|request| request.send_text("a 1\n"));
-    // With the longer interval, this job's stale markers are due long after any markers of the
-    // removed job would be.
+    // Stale markers are written some scrape intervals after a target is removed. This job has the
+    // longer interval, so once its markers appear, any wrong markers for the removed job would have
+    // appeared too.
     let mut emptied = exporter.job("emptied", json!({ "scrape_interval": "3s" }));
     let node = start(&config(&[emptied.clone(), exporter.job("removed", json!({}))]));
     let client = &mut node.client();

@@ -314,9 +314,9 @@ fn what_earlier_versions_offered_is_still_there() {
 
         for flag in offered["flags"].as_array().expect("a list").iter().map(|f| f.as_str().unwrap())
         {
-            // The flag gets no value: an unknown flag is reported before a missing value would be.
-            // A boolean flag is then switched on, and one of the tenant flags requires
-            // `--tenants.label`.
+            // Only check that the flag is known. It gets no value, so "needs a value" proves that.
+            // A boolean flag needs none and is switched on; `--tenants.label` is passed because one
+            // such flag requires it.
             let output = run(&["config", "--tenants.label", "team", flag]);
             let stderr = String::from_utf8_lossy(&output.stderr);
             assert!(

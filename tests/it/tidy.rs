@@ -142,7 +142,8 @@ fn files_and_lines_are_short() {
     none(&broken);
 }
 
-/// A tuple is taken apart where it arrives as one. It is not made only to save a line.
+/// A `let` may destructure an existing tuple, but must not build one only to bind several variables
+/// in one line, as in `(a, b) = (1, 2)`.
 #[test]
 fn a_let_has_one_binding() {
     let nested = r"(?:[^();]|\((?:[^();]|\((?:[^();]|\([^();]*\))*\))*\))*";
@@ -159,7 +160,8 @@ fn a_let_has_one_binding() {
 
 #[test]
 fn nothing_is_left_for_later() {
-    // Assembled here, so that this file does not contain them.
+    // The forbidden words are assembled from parts, so that this test does not find them in its own
+    // file.
     let words =
         ["FIX", "TO"].map(|start| format!("{start}{}", if start == "TO" { "DO" } else { "ME" }));
     let macros = ["todo", "unimplemented", "dbg"].map(|name| format!("{name}!("));
@@ -191,14 +193,14 @@ fn what_readers_may_copy_is_taken_by_curl() {
     none(&broken);
 }
 
-/// A language turns texts into plans. The evaluation carries plans out, whatever they were written
-/// in.
+/// The query crate parses PromQL into a plan, and then evaluates the plan. The evaluation must work
+/// for plans from any query language, so it must not refer to the `promql` module.
 #[test]
 fn the_evaluation_knows_no_language() {
     let is_language =
         |path: &Path| ["promql", "promql.rs", "lib.rs"].iter().any(|name| path.starts_with(name));
 
-    // Tests write their queries as texts.
+    // Tests are exempt, since they write their queries in PromQL.
     let is_evaluation = |path: &Path| {
         path.strip_prefix("query/src").is_ok_and(|path| !is_language(path))
             && !path.ends_with("tests.rs")
@@ -220,7 +222,8 @@ fn the_evaluation_knows_no_language() {
     none(&broken);
 }
 
-/// The runtime can be replaced inside `io` only as long as nobody else knows which one it is.
+/// Only the `io` crate may name the async runtime, so that the runtime can be replaced without
+/// changes elsewhere.
 #[test]
 fn only_io_names_the_runtime() {
     let may = |path: &Path| ["io", "benches"].iter().any(|dir| path.starts_with(dir));
@@ -236,11 +239,13 @@ fn only_io_names_the_runtime() {
 
     for (path, text) in files("toml") {
         let is_root = path == Path::new("Cargo.toml");
-        // That crate only names packages, for their features.
+        // `tests/support` is exempt: it lists these dependencies only to enable their Cargo
+        // features.
         let may = may(&path) || path.starts_with("tests/support");
         let is_manifest = path.ends_with("Cargo.toml") && !is_root && !may;
 
-        // The load generator is a separate process and reads its CPU time from the system.
+        // The load generator in `perf` may use `libc`: it is a separate program, and needs that to
+        // read its CPU time.
         let is_load = path.starts_with("perf");
         let names = ["compio", "io-uring", "socket2", "flume", "libc"];
         let named = |line: &&str| {
@@ -255,7 +260,9 @@ fn only_io_names_the_runtime() {
     none(&broken);
 }
 
-/// The files that these crates read are outside the data directory, where a read may never return.
+/// The files that these crates read are outside the data directory, and may be on a mount where a
+/// read never returns. So they must be read through `m3_io::external`, which tolerates that, and
+/// not with `file::read_file`.
 #[test]
 fn files_that_settings_name_are_read_by_external_calls() {
     let mut broken = Vec::new();
@@ -269,11 +276,13 @@ fn files_that_settings_name_are_read_by_external_calls() {
     none(&broken);
 }
 
-/// The map must be readable without wrapping, and must stay true when files move.
+/// `ARCHITECTURE.md` must be readable without wrapping, and the paths that it and other pages name
+/// must stay valid when files move.
 #[test]
 fn the_lines_of_the_map_are_short_and_its_paths_exist() {
     let mut broken = Vec::new();
-    // Pages in folders of crates name paths from there, and the changelog names what is gone.
+    // Skip the pages inside crates, whose paths are relative to the crate, and the changelog, which
+    // names files that no longer exist.
     let is_ours = |path: &Path| path.starts_with("docs") || path.components().count() == 1;
     let pages = files("md").into_iter().filter(|(path, _)| is_ours(path));
 
@@ -284,7 +293,8 @@ fn the_lines_of_the_map_are_short_and_its_paths_exist() {
             if is_map && line.chars().count() > MAP_LINE_CHARS_MAX {
                 broken.push(format!("{name}:{}: over {MAP_LINE_CHARS_MAX} chars", number + 1));
             }
-            // Words in backticks are the odd ones. One of our paths begins with one of our folders.
+            // After a split at backticks, every second part is a word in backticks. Such a word
+            // counts as a path in this repository if it begins with one of its top-level folders.
             for word in line.split('`').skip(1).step_by(2) {
                 let is_path = word.contains('/') && !word.contains([' ', '*', '{', ':']);
                 let folder = word.split('/').next().unwrap();
@@ -292,7 +302,8 @@ fn the_lines_of_the_map_are_short_and_its_paths_exist() {
                 let is_tracked = !["", ".."].contains(&folder) && !BUILT.contains(&folder);
                 let is_ours = is_path && is_tracked && root().join(folder).is_dir();
 
-                // M3's own folders begin with `src`, too.
+                // Skip the table rows that list folders of M3's repository, which also begin with
+                // `src/`.
                 let is_row = line.starts_with("| `src/");
                 if is_ours && !is_row && !root().join(word).exists() {
                     broken.push(format!("{name}:{}: no {word}", number + 1));
@@ -337,7 +348,8 @@ fn links_between_pages_lead_somewhere() {
     none(&broken);
 }
 
-/// The web UI contains the manual, but not the decision records.
+/// The manual must not link to the design decisions in `docs/decisions`. The web UI contains only
+/// the manual, so such links would be broken there.
 #[test]
 fn the_manual_links_to_no_decision() {
     let is_manual = |path: &Path| {
@@ -436,7 +448,8 @@ fn crates_keep_their_order() {
     none(&broken);
 }
 
-/// No program of ours contains what only its tests need.
+/// Released programs must not contain test helpers, so `m3-testing` may only be a dev-dependency,
+/// except in crates that exist for testing.
 #[test]
 fn only_tests_use_the_testing_crate() {
     let may = |path: &Path| {
@@ -454,7 +467,8 @@ fn only_tests_use_the_testing_crate() {
     none(&broken);
 }
 
-/// The simulated world is in every build with debug assertions, and so in none that is released.
+/// The simulator's I/O backend is compiled into every build with debug assertions. So the release
+/// profile must not enable them.
 #[test]
 fn released_programs_have_no_simulated_world() {
     let manifest = fs::read_to_string(root().join("Cargo.toml")).unwrap();
@@ -465,8 +479,9 @@ fn released_programs_have_no_simulated_world() {
     assert!(facade.contains("#[cfg(debug_assertions)]\npub mod sim;"), "io/src/lib.rs");
 }
 
-/// Random numbers, directories and files from outside come from one crate: `SEED`, `M3RING_KEEP`
-/// and `M3RING_REQUIRE_PEERS` then mean the same in every test.
+/// Tests must get random numbers, temporary directories, and external files and programs from
+/// `m3_testing`, so that `SEED`, `M3RING_KEEP` and `M3RING_REQUIRE_PEERS` mean the same in every
+/// test.
 #[test]
 fn tests_share_their_plumbing() {
     let may = |path: &Path| {
@@ -485,8 +500,9 @@ fn tests_share_their_plumbing() {
     none(&broken);
 }
 
-/// Any other program must come from `m3_testing::peer`, so that its test is skipped without it. The
-/// gate's `PATH` also catches what shell scripts run.
+/// Tests may run only programs of the base system by name. They must find any other with
+/// `m3_testing::peer`, which skips the test if it is not installed. This check does not see shell
+/// scripts; the restricted `PATH` of the full test run covers those.
 #[test]
 fn tests_run_only_the_base_system_by_name() {
     let base = ["bash", "cp", "mkfifo", "sh", "timeout", "/proc/self/fd/0"];
@@ -505,7 +521,8 @@ fn tests_run_only_the_base_system_by_name() {
     none(&broken);
 }
 
-/// A skip that bypasses `m3_testing::outside` is hidden by the test harness and passes the gate.
+/// A test must skip itself only through `m3_testing::outside`, which records the skip. A mere
+/// message would be hidden by the test harness, and the test would seem to have passed.
 #[test]
 fn no_test_skips_silently() {
     let may =
@@ -539,7 +556,8 @@ fn the_workflow_has_every_step_of_the_gate() {
 
 #[test]
 fn every_dependency_has_its_reason() {
-    // A separate workspace cannot take its dependencies from ours.
+    // These crates are separate workspaces, so they declare their own dependencies instead of using
+    // those of the root `Cargo.toml`.
     let apart = ["tests/libfuzzer/Cargo.toml", "benches/runtimes/Cargo.toml"].map(Path::new);
     let mut broken = Vec::new();
 

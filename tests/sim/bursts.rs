@@ -144,7 +144,7 @@ async fn query(text: &str) -> Response {
     exchange(request.into_bytes()).await
 }
 
-/// The sum of the node's own series that begin with `prefix`.
+/// The sum of the values on the node's `/metrics` page whose lines begin with `prefix`.
 async fn metric(prefix: &str) -> u64 {
     let page = crate::metrics().await;
     let lines = page.lines().filter(|line| line.starts_with(prefix));
@@ -185,7 +185,8 @@ fn survive(burst: Burst) {
             sender.await;
         }
 
-        // Compactions run meanwhile.
+        // Keep writing and querying while the node compacts the burst's files. Both must succeed
+        // again once the time for recovery has passed.
         for second in (0..=RECOVERED_WITHIN.as_secs() + 10).step_by(10) {
             let written = exchange(steady(second..second + 300)).await;
             let counted = query("count(steady)").await;
@@ -247,14 +248,16 @@ fn a_burst_by_otlp_stays_within_the_limit() {
     survive(Burst { cores: 2, is_otlp: true, ..long });
 }
 
-/// The burst fills the memory with far fewer series than an ordinary eviction waits for.
+/// An ordinary eviction waits until many series are unused. Here a few series with long labels fill
+/// the memory, and must be evicted anyway.
 #[test]
 #[ignore = "system"]
 fn a_few_series_with_long_labels_are_evicted() {
     survive(Burst { labels: 1, value_bytes: 30_000, series_at_once: 10, ..USUAL });
 }
 
-/// There is no room for a second copy of the active series, so the eviction cannot copy them.
+/// An eviction normally copies the series that are still active. Here there is no room for that
+/// copy, and the unused series must be evicted anyway.
 #[test]
 #[ignore = "system"]
 fn series_are_evicted_although_the_active_ones_fill_half_of_the_memory() {

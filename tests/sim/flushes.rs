@@ -10,7 +10,8 @@ use std::time::Duration;
 
 const SERIES: i64 = 400;
 
-/// The flushes during some scrapes that are `every_ms` apart. With `churns`, each has other series.
+/// Writes `rounds` scrapes whose timestamps are `every_ms` apart, and returns how often the node
+/// has flushed. With `churns`, each scrape has entirely new series.
 fn flushes_in(rounds: i64, series_per_log: u64, every_ms: i64, churns: bool) -> u64 {
     let flushes = Rc::new(Cell::new(0));
     Session::with(1, |session| {
@@ -52,7 +53,9 @@ fn more_active_series_wait_for_a_longer_log() {
     assert!(usual >= 8 && (2..=usual / 3).contains(&grown), "{usual} and {grown}");
 }
 
-/// Otherwise they would fill the memory, and defer the flush that evicts them ever longer.
+/// A node with more active series flushes less often. Series that get no more samples must not
+/// count as active: only a flush evicts them, so they would fill the memory while they postpone
+/// that flush further and further.
 #[test]
 #[ignore = "system"]
 fn series_that_have_ended_defer_no_flush() {

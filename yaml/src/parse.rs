@@ -258,7 +258,8 @@ impl Loader<'_> {
     }
 }
 
-/// Pairs up keys and values. A map's own keys win over merged ones, and earlier merges over later.
+/// Builds a map's entries from `children`, which alternate between keys and values. A map's own
+/// keys win over those that `<<` merges in, and an earlier merged map wins over a later one.
 fn entries(children: &[Tree]) -> Result<Vec<Entry>, Error> {
     let expected = |what, expected| ErrorKind::Expected { what, expected };
     let mut entries = Vec::with_capacity(children.len() / 2);

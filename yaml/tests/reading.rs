@@ -11,7 +11,7 @@ fn numbers_and_booleans_have_their_canonical_forms() {
                  !!str 010,!!int \"0x10\",!!bool 'true',!!binary aGk=,é1";
 
     for word in words.split(',') {
-        // JSON has no integers above 64 bits.
+        // A JSON value cannot hold an integer above 64 bits, so parse such a number as a float.
         let as_float = |_| serde_saphyr::from_str::<f64>(word).map(Value::from);
         let expected = match serde_saphyr::from_str(word).or_else(as_float).unwrap() {
             Value::String(text) => text,

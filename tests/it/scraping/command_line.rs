@@ -35,8 +35,8 @@ fn problems(node: &Node) -> String {
 
 #[test]
 fn everything_is_served_below_the_path_of_the_external_url_and_at_the_root() {
-    // `/prometheus` already begins the paths of some endpoints, and `/metrics` is itself an
-    // endpoint.
+    // Two of the prefixes could be confused with routes: `/prometheus` already begins the paths of
+    // some endpoints, and `/metrics` is itself an endpoint.
     for prefix in ["/prometheus", "/metrics", "/eu/prom"] {
         // Only imports may exceed the body limit, so the large body shows that the prefixed path is
         // recognized as an import.

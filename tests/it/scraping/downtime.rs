@@ -35,8 +35,9 @@ impl Surroundings {
             for alert in serde_json::from_str::<Vec<Json>>(&request.body).unwrap_or_default() {
                 let time =
                     |key: &str| m3_formats::time::parse_rfc3339(alert[key].as_str().unwrap());
-                // An alert is firing if it ends over an hour after its start. A firing alert
-                // expires after four hours, so this also works if the node's clock is ahead.
+                // An alert counts as firing if `endsAt` is over an hour after `startsAt`: the node
+                // sets `endsAt` four hours ahead for a firing alert. Unlike a comparison with the
+                // current time, this also works if the node's clock is ahead.
                 let is_firing = time("endsAt").unwrap() - time("startsAt").unwrap() > 3600 << 30;
                 let name = alert["labels"]["alertname"].as_str().unwrap().to_owned();
                 all.lock().unwrap().insert((name, is_firing));

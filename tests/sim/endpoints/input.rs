@@ -37,7 +37,8 @@ pub(super) struct Input {
     pub(super) unreserved_bytes: u64,
 }
 
-/// An endpoint whose cost depends only on what is stored.
+/// A request to `endpoint` without parameters, whose cost therefore depends only on the stored
+/// data.
 pub(super) fn bare(endpoint: &'static str) -> Input {
     form(endpoint, "")
 }
@@ -85,7 +86,8 @@ impl Input {
         Self { headers, ..self }
     }
 
-    /// Sends the body as the message of so many concurrent calls on one connection.
+    /// Sends the request by gRPC: as `calls` concurrent calls on one connection, each with the body
+    /// as its message.
     pub(super) fn by_grpc(self, calls: usize) -> Self {
         Self { grpc_calls: Some(calls), ..self }
     }
@@ -102,17 +104,19 @@ impl Input {
         Self { name: None, ..self }
     }
 
-    /// For an input that is invalid, or that a simulated standalone node cannot carry out.
+    /// Expects the error `status`, for a request that is invalid or that a simulated standalone
+    /// node cannot carry out.
     pub(super) fn rejected(self, status: u16) -> Self {
         Self { status: Some(status), ..self }
     }
 
-    /// Allows a multiple of [`WORK_MAX`], for a step that `docs/limits.md` lists as not yielding.
+    /// Allows the request `factor` times the usual work without yielding to other tasks
+    /// ([`WORK_MAX`]). This is for the steps that `docs/limits.md` lists as not yielding.
     pub(super) fn stalling(self, factor: u64) -> Self {
         Self { work_max: factor * WORK_MAX, ..self }
     }
 
-    /// Allows so many MiB more beyond the memory limit.
+    /// Allows the node to allocate `mib` MiB more than its memory limit during this request.
     pub(super) fn unreserved(self, mib: u64) -> Self {
         Self { unreserved_bytes: mib << 20, ..self }
     }
@@ -126,7 +130,9 @@ impl Input {
         before_params.split_once(' ').expect("a method and a path")
     }
 
-    /// The request after so many halvings; `None` if nothing is left to halve.
+    /// Builds the request, at its largest size halved `halvings` times; `None` if that leaves no
+    /// content. `created` is the name of what an earlier request has created, for a placeholder in
+    /// the path.
     pub(super) fn request(&self, halvings: u32, created: &str) -> Option<Vec<u8>> {
         let (method, path) = self.method_and_path();
         let path = path.replace("{namespace}", "default");
@@ -169,7 +175,9 @@ impl fmt::Display for Input {
     }
 }
 
-/// The repeated parts share `bytes_max` evenly. `None` if no part is left after the halvings.
+/// Expands `template` by repeating each part between `«` and `»`. The parts share `bytes_max`
+/// evenly, and their size is halved `halvings` times. `None` if the halving leaves no repetition of
+/// any part.
 pub(super) fn expand(template: &str, bytes_max: usize, halvings: u32) -> Option<String> {
     let template = template.replace("NOW", &NOW_S.to_string());
     let mut sections = template.split('«');

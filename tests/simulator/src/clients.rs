@@ -200,7 +200,8 @@ impl Clients {
         let world_too = Rc::clone(world);
 
         world.spawn(async move {
-            // Clients that still wait for a response from before the node's restart time out first.
+            // Wait until the clients that still expect a response from before the node's restart
+            // have timed out.
             time::sleep(Duration::from_secs(6)).await;
             actor.learn_namespaces().await;
             for namespace in [Namespace::Raw, Namespace::Agg] {
@@ -342,9 +343,9 @@ pub(crate) async fn read_namespace(
     Some(decode_samples(&response, namespace, generation))
 }
 
-/// The samples of a remote read response, as the bits of each value by series and timestamp. Panics
-/// if a series of the aggregated namespace is from before the namespace was last created empty,
-/// which shows in a label that differs from `generation`.
+/// The samples of a remote read response, as the bits of each value by series and timestamp.
+/// `generation` counts how often the aggregated namespace was created anew. Panics if one of its
+/// series is labeled with another generation, which means that deleted data has come back.
 pub(crate) fn decode_samples(
     response: &Response,
     namespace: Namespace,
@@ -726,7 +727,7 @@ async fn settle(actor: &mut Actor, is_done: bool, is_there: bool) {
         return;
     }
 
-    // The request may still be in flight.
+    // The failed request may still take effect, so wait before asking the node.
     time::sleep(Duration::from_millis(500)).await;
     actor.learn_namespaces().await;
 }

@@ -207,8 +207,8 @@ impl NodeRunner {
             self.fill_disk_sometimes();
         }
 
-        // On a full disk, the node removes the data of a deleted namespace before the usual delay
-        // (`free_after`) has passed.
+        // Expect the data of a deleted namespace to be kept only if the disk never fills. On a full
+        // disk, the node removes that data before the usual delay (`free_after`) has passed.
         let are_kept = !self.has_full_disk && self.rng.chance(500);
         if !are_kept {
             self.settings.config.free_after = Duration::ZERO;
@@ -243,8 +243,9 @@ impl NodeRunner {
         let faults = self.faults();
         self.world.set_faults(faults);
 
-        // Writes must be quick only if no I/O errors are injected. After such an error, the commit
-        // log has to attempt a write to find out whether there is space.
+        // In a run with a full disk, writes must be rejected quickly, but only if no I/O errors are
+        // injected. After such an error, the commit log has to attempt a write to find out whether
+        // there is space, which takes time.
         let is_healthy = faults == Faults { short: faults.short, ..Faults::default() };
         self.clients.expect_quick_writes(self.has_full_disk && is_healthy);
 
@@ -344,15 +345,17 @@ impl NodeRunner {
     }
 
     fn validate(&mut self, ended: Option<Result<(), NodeError>>, injected: u64) {
-        // A request whose handler panics still gets a response, so no client would notice.
+        // Check the counter of caught panics. A request whose handler panics still gets a response,
+        // so no client would notice.
         let caught = m3_io::panics::caught() - self.caught_before;
         assert_eq!(caught, 0, "the work of requests panicked");
 
         let event = match (ended, self.world.end()) {
             (Some(Ok(())), _) => Event::Stop,
             (Some(Err(error)), _) => {
-                // A namespace that was created just before the last exit has no internal id yet.
-                // The node assigns the id at its start, and cannot store it on a full disk.
+                // A start may fail after an injected I/O error, or in one case on a full disk: a
+                // namespace that was created just before the last exit has no internal id yet, and
+                // the node cannot store the id that it assigns at its start.
                 let is_excused = injected > 0 || error.to_string().contains(NO_SPACE_FOR_NUMBERS);
                 assert!(is_excused, "the node did not start: {error}");
                 Event::FaultExit

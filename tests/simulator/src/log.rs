@@ -12,13 +12,14 @@ use tracing_subscriber::filter::{LevelFilter, Targets, dynamic_filter_fn};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::prelude::*;
 
-/// Also prints the events of all machines to the real standard error, each with the simulated time
-/// and its machine. Call this before the first seed runs.
+/// Prints the log events of all simulated machines to the real standard error, each with the
+/// simulated time and its machine. Call this before the first seed runs.
 pub fn show() {
     subscribe(true);
 }
 
-/// From now on the nodes of `host` log to its standard error, at the default level.
+/// From now on the nodes on the simulated machine `host` log to that machine's simulated standard
+/// error, at the default level.
 pub(crate) fn start(world: &World, host: HostId) {
     subscribe(false);
     world.start_log(host, drop_notice);
@@ -41,8 +42,8 @@ fn subscribe(is_shown: bool) {
 
         let shown = is_shown.then(|| shown.with_filter(ours));
         tracing_subscriber::registry().with(logged).with(shown).init();
-        // Another thread may have cached an event as unwanted while the subscriber was being
-        // installed.
+        // `tracing` caches for each log statement whether it is enabled. Another thread may have
+        // cached one as disabled while the subscriber was being installed, so reset that cache.
         tracing::callsite::rebuild_interest_cache();
     });
 }

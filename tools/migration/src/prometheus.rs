@@ -69,7 +69,8 @@ impl PrometheusSource {
         matches!(ReadLock::take(&self.dir.join("lock")), Ok(None))
     }
 
-    /// The directories of all blocks. Temporary ones have a suffix after their ULID.
+    /// The directories of all blocks. Prometheus' temporary directories are left out, since their
+    /// names have a suffix after the ULID. Fails if there are neither blocks nor a WAL.
     fn block_dirs(&self, has_wal: bool) -> Result<Vec<PathBuf>, MigrationError> {
         let entries = list(&self.dir)?;
         if has(&entries, meta::FILE) {

@@ -196,8 +196,9 @@ fn writers_at_several_sites_add_up_and_copies_count_once() {
     assert_eq!(totals(&us), [600.0, 1.0, 3.0, 1.0]);
     assert_eq!(annotations(&us.client().instant("increase(orders_total[10m])", end_ms)), "");
 
-    // The export of host `a` goes to two data centers, as after a retry. Their sums do not show
-    // which data points both have, so a query across them must warn.
+    // The export of host `a` goes to two data centers, as after a retry. Each data center returns
+    // only sums, which do not reveal that a data point is in both. So a query across them may count
+    // it twice, and must warn.
     let alone = Site::started(&with_remotes(&[remote("eu", eu.addr, &json!({}))]));
     for host in ["a", "d"] {
         send_with(&mut alone.client(), &[], &[resource(&[("host.name", host)], &metrics)]);

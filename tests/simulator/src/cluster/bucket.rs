@@ -54,9 +54,9 @@ const TIMING: Timing = Timing {
     earlier_runs_after: Duration::from_millis(1500),
 };
 
-/// Chooses the bucket settings of a node. Unless `collects` is set, the node deletes no unused
-/// objects from the bucket during a run. That is needed by runs that restore an old copy of a disk,
-/// without having protected the objects that the copy refers to.
+/// Chooses the bucket settings of a node. Unless `collects` is set, garbage collection deletes no
+/// objects during a run. Runs that restore an old copy of a disk need that, since nothing else
+/// protects the objects that the copy refers to.
 pub(super) fn setup(rng: &mut Rng, collects: bool) -> Arc<BucketSetup> {
     let options = BucketOptions {
         url: format!("s3://{BUCKET_NAME}/{PREFIX}"),

@@ -238,9 +238,9 @@ impl Plan {
         let has_windows =
             matches!(script, Script::CannotCallOut | Script::CannotReachOnePeer | Script::SlowDisk);
 
-        // Runs with a bucket have no recording or alerting rules, because the bucket and
-        // Alertmanager share a machine. Nor do `SeriesBurst` and the two scripts that count all
-        // work of the nodes.
+        // Runs with a bucket have no recording or alerting rules, because the simulated bucket and
+        // Alertmanager would need the same machine. `SeriesBurst` has none either, nor have
+        // `ClientsLeave` and `FailingWrites`, which count all work of the nodes.
         let has_ruler = !has_bucket
             && !matches!(script, Script::ClientsLeave | Script::FailingWrites)
             && script != Script::SeriesBurst;
@@ -531,14 +531,15 @@ impl Plan {
     }
 
     /// Whether downsampling switches from the storage nodes to dedicated aggregator nodes during
-    /// the run. Both keep their own copy of the input samples, and two writes for one timestamp
-    /// could leave the copies different.
+    /// the run. Such a run must not write two values for one timestamp: storage nodes and
+    /// aggregators each keep a copy of the input samples, and the copies could end up different.
     pub(super) fn has_switch(&self) -> bool {
         self.tier.is_some_and(|tier| tier.is_late)
     }
 
-    /// The most cores that a node starts with. Some small clusters get three, so that the series of
-    /// one core are spread over two cores of a peer that has only two.
+    /// The most cores that a node starts with. Some small clusters get up to three, to test nodes
+    /// with three and two cores side by side: the series of one core then belong to two cores of
+    /// the peer.
     pub(super) fn cores_max(&self) -> u64 {
         match self.moves {
             Moves::Scripted(Scenario::Bucket(Some(_))) => 1,
@@ -652,8 +653,8 @@ impl Plan {
     fn shrink_pools(&self, settings: &mut Settings) {
         let (requests_max, concurrency) = match self.moves {
             Moves::Scripted(Scenario::Progress(ProgressScenario::Burst)) => (2, 4),
-            // Allows enough requests between nodes that many parts of distributed queries wait for
-            // the nodes' cores.
+            // Allows so many requests between nodes that the parts of distributed queries queue at
+            // the cores that evaluate them, and not already at the connections.
             Moves::Scripted(Scenario::Progress(_)) => (32, 3),
             // The other scripts rely on the order of their requests, which queueing would change.
             Moves::Scripted(_) => return,

@@ -133,7 +133,7 @@ fn expect_firing(sim: &Simulation, name: &str, is_firing: bool) -> Result<(), St
     other.map_or(Ok(()), |alert| Err(format!("{alert:?}")))
 }
 
-/// Succeeds unless Alertmanager has been told that rules fail.
+/// Succeeds unless the alert by which nodes report failing rules fires in Alertmanager.
 pub(super) fn expect_no_failure(sim: &Simulation) -> Result<(), String> {
     expect_firing(sim, model::FAILING, false)
 }
@@ -301,8 +301,8 @@ pub(super) async fn check_final(sim: &Simulation, end_moves: impl Fn() -> Result
         return;
     }
 
-    // With a high network latency an evaluation of a rule group can take its whole interval, which
-    // leaves no time to make up for missed evaluations.
+    // Ends the network latency first. With it, an evaluation of a rule group can take its whole
+    // interval, which leaves no time to make up for missed evaluations.
     network::end_latency(sim);
     check_stored(sim, || end_moves().map(|()| Rc::clone(sim.any_node()))).await;
 

@@ -222,8 +222,9 @@ async fn last_changes(stage: &Stage) {
     stage.replace_until(Step::Freeze).await;
     write_to_a_and_leaver(stage).await;
 
-    // The deletion runs in the background, because its response waits for the unreachable `b`. In
-    // that time `n` would get the deletion by polling for missed deletions.
+    // Run the deletion in the background. Its response waits for the unreachable `b`, and if the
+    // test waited that long, `n` would get the deletion by its regular polling instead of with the
+    // last changes of the move.
     let sim = Rc::clone(&stage.sim);
     let through = Rc::clone(a);
     let of = Rc::clone(l);
@@ -270,8 +271,8 @@ async fn write_without_joiner(stage: &Stage) {
 }
 
 /// Begins the shard move `operation`, and writes during its last phase (the freeze), in which the
-/// old node has stopped serving the shards and the new node does not serve them yet. The replicas
-/// that store these writes record neither node as one that should catch up on them.
+/// old node has stopped serving the shards and the new node does not serve them yet. The other
+/// replicas store these writes, but record neither the old nor the new node as having missed them.
 async fn write_while_frozen(stage: &Stage, operation: Operation) {
     // Waits until the nodes have saved how far they have read each other's lists of recent writes,
     // from which they catch up.

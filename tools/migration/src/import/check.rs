@@ -78,8 +78,8 @@ impl<'a> Scan<'a> {
         let limit_ms = self.target.oldest_ms;
         let start_ms = *self.selection.times_ms.start();
         let may_be_too_old = |selected: &SelectedPart| {
-            // Assume that a part with unknown times begins in 1970. It is then not read twice for a
-            // node that accepts samples of any age.
+            // Assume that a part with unknown times begins in 1970. So it is scanned in advance,
+            // unless the node accepts samples of any age, where that extra read would be useless.
             let first_ms = selected.part.times_ms.as_ref().map_or(0, |times| *times.start());
             selected.part.version.is_some() && first_ms.max(start_ms) < limit_ms
         };
@@ -103,7 +103,8 @@ impl<'a> Scan<'a> {
 
     /// The advice for the user if samples were too old for the node; otherwise `None`.
     pub(super) fn advice(&self, parts: &[SelectedPart]) -> Option<String> {
-        // Later parts were not read, and may begin earlier.
+        // The scan has stopped at the first part of the source (block or file) with a sample that
+        // is too old. Later parts may begin even earlier, so include their start times.
         let later = parts.iter().skip_while(|selected| selected.part.name != self.part.0).skip(1);
         let starts = later.filter_map(|selected| selected.part.times_ms.as_ref());
         let starts = starts.map(|times| *times.start().max(self.selection.times_ms.start()));

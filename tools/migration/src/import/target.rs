@@ -54,8 +54,8 @@ pub struct Target {
 }
 
 impl Target {
-    /// Asks `node` about the namespace with this name, or else about its unaggregated one. `query`
-    /// has further parameters of the writes.
+    /// Asks `node` which samples the namespace `name` accepts; without a name, its unaggregated
+    /// namespace. `query` has URL parameters to add to each write request.
     pub fn open(node: Node, name: Option<&str>, query: &str) -> Result<Self, MigrationError> {
         let status = status_of(&node)?;
         let status = &status["data"];
@@ -147,15 +147,16 @@ impl Target {
         }
 
         if self.has_cold_writes {
-            // Suggest a start one to two hours after the limit, which advances while the import
-            // runs.
+            // Suggest a `--start` one to two hours after the oldest accepted time, since that time
+            // advances while the import runs.
             let start = shown((self.oldest_ms.div_euclid(HOUR_MS) + 2) * HOUR_MS);
             text.push_str(&format!("\n  To leave them out, add --start {start}."));
         }
         text + "\n  With --force the import goes on, and counts them as rejected."
     }
 
-    /// Sends a remote write body with this many samples. Returns what has become of them.
+    /// Sends a remote write `body` that has `samples` samples. Returns how many of them the node
+    /// has stored or rejected.
     pub(super) fn write(&self, body: &[u8], samples: u64) -> Result<Counts, MigrationError> {
         let wanted = "write to the node";
         let mut headers = vec![
@@ -260,7 +261,8 @@ fn rejected_in(response: &NodeResponse) -> Option<RejectedSamples> {
 
     let text = response.error_text();
     let (counted, last) = text.split_once(", last=").unwrap_or(("", &text));
-    // Release 2a93945 has the count only in the text.
+    // A node of release 2a93945 sends no `M3-Samples-Rejected` header, so fall back to the count in
+    // the error text.
     let in_text = || counted.strip_prefix("bad_request_errors: count=");
     let count = response.header("M3-Samples-Rejected").or_else(in_text)?.parse().ok()?;
     Some(RejectedSamples { count, last: Some(last.to_owned()) })

@@ -306,8 +306,8 @@ impl Sink for Writer<'_> {
     }
 
     fn progress(&mut self, size: u64) {
-        // Report no progress while skipping: that is fast, and would make the estimated time left
-        // too short.
+        // Report no progress while a resumed import skips the samples that were already sent.
+        // Skipping is fast, and would make the estimated time left too short.
         if let Some(selected) = self.parts.get(self.open.part).filter(|_| self.to_skip == 0) {
             let part = &selected.part.name;
             let done = selected.done(size);

@@ -147,8 +147,8 @@ fn histogram(kind: &str, n: f64, scale: f64) -> Histogram {
     }
 }
 
-/// The TSDB packages of Prometheus 3.16.0 wrote the block from these samples. The label `starts`
-/// says which start timestamps a series was given.
+/// Reads a block that Prometheus 3.16.0's own TSDB code wrote, from the same samples that this test
+/// computes. The label `starts` says which start timestamps a series was given.
 #[test]
 fn every_encoding_of_prometheus_3_is_read() {
     let time = |i: i64| {

@@ -165,8 +165,9 @@ struct Replay<'a> {
 }
 
 impl Replay<'_> {
-    /// Replays one segment. Samples before `start_ms` are skipped; it is `None` for the
-    /// out-of-order log, where no sample is skipped for its order.
+    /// Replays one segment. Samples before `start_ms` are skipped. `start_ms` is `None` for
+    /// Prometheus' log of out-of-order samples, in which no sample is skipped for being too old or
+    /// out of order.
     fn read(&mut self, segment: &Segment, start_ms: Option<i64>) -> Result<(), MigrationError> {
         let mut records = Records::open(segment)?;
         while let Some(record) = records.next()? {

@@ -125,8 +125,8 @@ impl Race {
         let is_gone = |key: &str| !server.storage.borrow().stored.contains_key(key);
 
         // The adopter is the replica that uses another replica's upload instead of making its own.
-        // This keeps it from reading any other object. Otherwise it could switch to the object that
-        // replaces the deleted one, which would hide that it referred to a deleted object.
+        // Hold back its requests for all other objects. Otherwise it could switch to the object
+        // that replaces the deleted one, which would hide that it referred to a deleted object.
         let own = key.clone();
         let _reading = server.hold(move |request| {
             let is_other = request.key.contains("/objects/") && request.key != own;
@@ -139,8 +139,9 @@ impl Race {
             _ => Some(hold_one(sim, "DELETE", &key)),
         };
         database.write(500).await;
-        // If both replicas have uploaded the same time range, garbage collection may have deleted
-        // the object before the server began to hold back its request.
+        // Wait until the mock server holds back garbage collection's request, or the object is
+        // already gone. If both replicas have uploaded the same time range, the object may have
+        // been deleted before the server began to hold back requests.
         wait("the object is not collected", || {
             let is_held = collecting.as_ref().is_some_and(|gate| gate.caught.get().is_some());
             is_held || is_gone(&key) && is_gone(&mark)

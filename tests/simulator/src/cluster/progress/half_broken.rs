@@ -29,7 +29,8 @@ pub(super) async fn use_all(load: &Load, nodes: &[Rc<Machine>], seconds: u32) ->
 
     for node in nodes.iter().cycle().take_while(|_| time::now() < end) {
         load.write(node).await;
-        // With three nodes up, a replica may still be storing that write, which delays a query.
+        // Pause before the queries. The write is acknowledged by a majority, so the third replica
+        // may still be storing it, which would delay a query.
         time::sleep(SECOND / 50).await;
         match (load.divided_query(node).await, load.query(node, 1).await) {
             (Outcome::Served(divided), Outcome::Served(small)) => times.push(divided.max(small)),
@@ -86,7 +87,7 @@ pub(super) async fn cannot_call_out(load: &Load) {
     use_all(load, &healthy, 4).await;
     healthy.iter().for_each(|node| sim.world.refuse(broken.id, node.id));
 
-    // No heartbeat has reported the fault yet.
+    // Even the first query must be fast, although no heartbeat has reported the fault yet.
     let outcome = load.divided_query(&healthy[0]).await;
     assert!(outcome.is_served_within(SECOND / 10), "the first query: {outcome:?}");
 

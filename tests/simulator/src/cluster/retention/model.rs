@@ -51,10 +51,10 @@ pub(super) fn choose_rules(sim: &Simulation) -> Vec<Rule> {
     selectors.into_iter().map(rule).collect()
 }
 
-/// Returns `rules` with the shortest retention raised to the next longer one. An object in the
-/// bucket covers several blocks, and a series is removed from it only when that whole time range
-/// has expired. The cutoff of the shortest retention lies within such a range, whose expired
-/// samples would therefore never be removed.
+/// Returns `rules` with the shortest retention raised to the next longer one. A run with a bucket
+/// switches to these before it checks that expired samples are removed. An object covers several
+/// blocks, and loses a series only when its whole time range has expired. The cutoff of the
+/// shortest retention lies inside such a range, so its expired samples would never be removed.
 pub(super) fn freeing_periods(rules: &[Rule]) -> Vec<Rule> {
     rules.iter().map(|rule| Rule { hours: rule.hours.max(KEEP_HOURS[1]), ..*rule }).collect()
 }

@@ -38,7 +38,8 @@ const fn query_offset_ms(are_inputs_scraped: bool) -> i64 {
 }
 
 fn rules(are_inputs_scraped: bool) -> Vec<Value> {
-    // With a scrape every 2 s, a single missing scrape can leave the range of 4.5 s without a rate.
+    // With scraped inputs the range is short on purpose. Scrapes are 2 s apart, so a single missing
+    // one can leave 4.5 s with too few samples for a rate, which the alert then reveals.
     let range = if are_inputs_scraped { "4500ms" } else { "14s" };
     let rate = format!("max by (shift) (level and rate(level[{range}])) > 0");
     let of_replica = |name| format!("max by (shift) (level{{replica='{name}'}}) > 0");

@@ -229,7 +229,7 @@ impl Cluster {
         sim.pause(8000, 12_000).await;
 
         if fault < 3 {
-            // The pod can stop responding, since at least one node has had time to see its
+            // The old pod may now stop responding, since at least one node has had time to see its
             // deletion.
             self.running.borrow_mut().remove(&old);
         } else {

@@ -45,12 +45,12 @@ fn put(dir: &TempDir, name: &str, bytes: &[u8]) {
     fs::write(path, bytes).unwrap();
 }
 
-/// The series `{n="NAME"}`.
+/// A WAL record that defines the series `{n="NAME"}` with this `id`.
 fn series(id: u64, name: &str) -> Vec<u8> {
     [&[1][..], &id.to_be_bytes(), &[1, 1, b'n', name.len() as u8], name.as_bytes()].concat()
 }
 
-/// Samples of one series, whose values are their times.
+/// A WAL record with samples of the series `id`. Each value equals its timestamp.
 fn samples(id: u64, times_ms: impl IntoIterator<Item = i64>) -> Vec<u8> {
     let mut record = [&[2][..], &id.to_be_bytes(), &100_u64.to_be_bytes()].concat();
     for ms in times_ms {
