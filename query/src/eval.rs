@@ -101,8 +101,11 @@ impl Evaluation {
     }
 
     /// Like [`Self::new`], but a call of [`Self::step`] may leave jobs in `pool`, which the caller
-    /// must run before the next call. If [`Pool::has_reordered`], a [`QueryError::Execution`] may
-    /// be spurious, or have another text than an evaluation in label order would give.
+    /// must run before the next call.
+    ///
+    /// To go faster, large queries may process series in another order than that of their labels
+    /// ([`Pool::has_reordered`]). A [`QueryError::Execution`] may then be spurious, or have another
+    /// text than an evaluation in label order would give.
     #[must_use]
     pub fn with_pool(
         plan: Plan,
@@ -239,9 +242,10 @@ impl Evaluator {
         Ok(Operand::Whole(data))
     }
 
-    /// Copies the `result` of node `original` to the later subexpressions that are equal to it, and
-    /// marks those to be skipped. Does nothing once the query has annotations, because each
-    /// occurrence must then raise its own, with its own position in the query text.
+    /// Copies the `result` of node `original` to the later subexpressions that are equal to it, so
+    /// that they are not evaluated. Does nothing once the query has annotations (warnings or
+    /// infos): each occurrence must then be evaluated, to raise them with its own position in the
+    /// query.
     async fn copy_to_repeats(&mut self, original: usize, result: &mut Operand) {
         if !self.context.annotations.is_empty() {
             return;

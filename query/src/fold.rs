@@ -49,7 +49,8 @@ impl Grouping {
         self
     }
 
-    /// The grouping that makes the same groups of labels that still have those in `dropped`.
+    /// Adapts this grouping to ignore the labels `dropped`. Applied to series that still have those
+    /// labels, it then gives the same groups as if the labels had been removed first.
     pub(crate) fn dropping<'a>(mut self, dropped: impl Iterator<Item = &'a str>) -> Self {
         for name in dropped {
             self.labels.retain(|label| label != name);
@@ -71,7 +72,7 @@ impl Grouping {
         !self.without && self.labels.is_empty()
     }
 
-    /// Whether a group has this label of its series.
+    /// Whether the label `name` of the input series appears in the aggregation's result.
     pub(crate) fn keeps(&self, name: &str) -> bool {
         let is_listed = self.labels.iter().any(|label| label == name);
         if self.without {
@@ -129,7 +130,9 @@ pub(crate) struct Groups {
 }
 
 impl Groups {
-    /// Makes room for more groups, since an index that grows hashes all labels again at once.
+    /// Makes room for `more` groups. The entries are moved to a larger hash map with regular
+    /// yields, because a map that grows by itself rehashes all of them at once, and blocks the
+    /// core.
     pub(crate) async fn reserve(&mut self, more: usize) {
         let len = self.index.len() + more;
         if len > self.index.capacity() {
@@ -154,7 +157,7 @@ impl Groups {
         at
     }
 
-    /// Frees the index.
+    /// Returns the labels of the groups, and frees the hash map with regular yields.
     pub(crate) async fn into_labels(self) -> Vec<Labels> {
         slices::drop_all(self.index).await;
         self.labels
@@ -216,7 +219,8 @@ pub(crate) struct Fold {
 }
 
 impl Fold {
-    /// Whether `op` can be folded.
+    /// Whether `op` can be computed incrementally, one series at a time, without keeping the
+    /// series.
     pub(crate) const fn can(op: AggregateOp) -> bool {
         matches!(
             op,
@@ -231,7 +235,8 @@ impl Fold {
         )
     }
 
-    /// Whether the folds of several cores, merged, are the same as a single one.
+    /// Whether each core can aggregate its own series with `op`, so that merging the cores' results
+    /// gives the same as aggregating all series in one place.
     pub(crate) const fn merges(op: AggregateOp) -> bool {
         Self::can(op) && !matches!(op, AggregateOp::Stddev | AggregateOp::Stdvar)
     }
@@ -280,8 +285,9 @@ impl Fold {
         self.add_cells(row.labels.as_bytes(), row);
     }
 
-    /// Folds the cells of a row whose labels derive from the block `canonical`, without building
-    /// them. No cell may be a histogram, unless the operator only counts.
+    /// Adds the values of `row` to the aggregate of its group. The group is found from the series'
+    /// encoded labels `canonical`, so the caller need not build `row.labels`. The row must have no
+    /// histograms, unless the operator only counts.
     pub(crate) fn add_cells(&mut self, canonical: &[u8], row: &Row) {
         let op = self.op;
         let group = self.group_of(canonical);
@@ -355,7 +361,8 @@ impl Fold {
         self.columns.len()
     }
 
-    /// Whether merging this into another fold leaves nothing to settle.
+    /// Whether the aggregation has seen no native histograms, which need further steps to be merged
+    /// and finished.
     pub(crate) fn has_only_floats(&self) -> bool {
         self.histograms.is_empty()
     }
@@ -386,7 +393,8 @@ impl Fold {
         let mut fold = Self::new(op, grouping);
         let mut pace = Pace::default();
         for (at, labels) in from.list(Labels::read).await?.into_iter().enumerate() {
-            // The group is kept twice more: in the index, and as a column.
+            // Count more memory against the decoder's limit: each group also needs copies of its
+            // labels for the hash map and the list of groups, and a column of values.
             from.reserve(2 * labels.as_bytes().len() + size_of::<(Column, Labels, usize)>())?;
             let column = Column::read(from)?;
             pace.count_series(column.cells.len()).await;
@@ -408,7 +416,8 @@ impl Fold {
         self.columns.iter().map(|c| c.cells.len()).sum::<usize>() + self.histograms.weight()
     }
 
-    /// One row per group, in order of first series. `pos` is that of what is aggregated.
+    /// Finishes the aggregation: one row per group, in the order in which the groups were first
+    /// seen. `pos` is the position of the aggregated expression in the query text, for annotations.
     pub(crate) async fn finish(mut self, pos: Pos, cx: &mut Context) -> Vec<Row> {
         while self.unsettled() > 0 {
             cx.spend(self.finish_one_histogram() + ROW_CELLS).await;

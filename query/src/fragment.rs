@@ -216,9 +216,12 @@ impl Fragment {
         }
     }
 
-    /// Whether the read from storage omits samples at exactly `end_ms`. For counter functions it
-    /// does not, even with [`Selection::open_end`]: a delta at that time belongs to no later window
-    /// and would be lost. The evaluation then removes such samples from cumulative series only.
+    /// Whether the read from storage omits samples at exactly `end_ms`, as [`Selection::open_end`]
+    /// requests.
+    ///
+    /// For counter functions such as `rate` it does not: an OTLP delta at that time counts events
+    /// before it, so it is needed. The evaluation then removes such samples from cumulative series
+    /// only.
     #[must_use]
     pub const fn reads_open_end(&self) -> bool {
         self.selection.open_end && !self.reads_counters()

@@ -48,7 +48,8 @@ impl Pool {
         Self::new(1).with_cells_per_part(usize::MAX)
     }
 
-    /// Sets the fewest cells that are worth a job of their own, in place of the default.
+    /// Sets the least work that is worth a job of its own, in cells (values of one series at one
+    /// step), in place of the default.
     #[must_use]
     pub fn with_cells_per_part(self, cells_per_part: usize) -> Self {
         Self { cells_per_part, ..self }
@@ -75,7 +76,8 @@ impl Pool {
         self.has_skipped_sort.set(true);
     }
 
-    /// Whether work on this many cells is enough for two jobs, even if this pool has only one core.
+    /// Whether work on this many `cells` (values of one series at one step) is enough for two jobs,
+    /// even if this pool has only one core.
     pub(crate) const fn is_large(&self, cells: usize) -> bool {
         cells / self.cells_per_part > 1
     }
@@ -85,7 +87,8 @@ impl Pool {
         self.cores_used.take()
     }
 
-    /// The number of jobs into which work on this many cells is divided: at most one for each core.
+    /// The number of jobs into which work on this many `cells` (values of one series at one step)
+    /// is divided: at most one for each core.
     #[must_use]
     pub fn parts_for(&self, cells: usize) -> usize {
         (cells / self.cells_per_part).clamp(1, self.cores)

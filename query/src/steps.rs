@@ -85,8 +85,10 @@ impl StepQuery {
 }
 
 impl StepRow {
-    /// Combines the results of queries that differ at most in their matchers. `None` if a NaN or a
-    /// histogram has entered a group: Graphite skips them, and PromQL's aggregations do not.
+    /// Combines the cores' results of Graphite reads that differ at most in their matchers.
+    ///
+    /// `None` if an aggregated group contains a NaN or a histogram. Its value would be wrong:
+    /// Graphite skips such samples, but the PromQL aggregation that computed it does not.
     pub async fn combine(partials: Vec<Partial>) -> Option<Vec<Self>> {
         let mut lists = Vec::new();
         let mut pace = Pace::default();

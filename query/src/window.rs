@@ -408,10 +408,10 @@ impl Walker<'_> {
         Ok(most)
     }
 
-    /// Extends the window `low..high` backwards if it has too few samples for the function, and
-    /// returns the index of its first sample. That happens only next to downsampled samples, so
-    /// that `rate(x[1m])` still has a result at a resolution of 5 minutes. The window's newest
-    /// sample, or the last sample before the window, must be downsampled.
+    /// Extends the window `low..high` backward if it has too few samples for the function, and
+    /// returns the index of its first sample. That happens only if the window's newest sample, or
+    /// the last sample before the window, is downsampled. So `rate(x[1m])` still has a result at a
+    /// resolution of 5 minutes.
     fn widened(&self, low: usize, high: usize, end_ms: i64) -> usize {
         let wanted = self.call.function.samples_min();
         if high == 0 || high - low >= wanted {

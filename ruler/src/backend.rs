@@ -57,8 +57,8 @@ pub trait Backend {
         None
     }
 
-    /// While Prometheus' history is being imported, the time from which on all samples have
-    /// arrived. `None` if no import is running.
+    /// While the history of a Prometheus is being imported, the time from which the imported data
+    /// is complete; older samples may still be missing. `None` if no import is running.
     fn imported_since_ms(&self) -> Option<i64> {
         None
     }

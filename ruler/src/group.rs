@@ -338,8 +338,8 @@ impl GroupState {
         let group = self.definition();
         let counts = Turn::new(&group, time_ms, Mode::Live, backend).evaluate().await;
 
-        // The definition is read again, because an edit during this evaluation may have removed
-        // rules that `group` still has.
+        // Read the group's definition again. If it was edited during this evaluation, `group` is
+        // outdated and still has the rules that the edit removed.
         let current = self.definition();
         let mut removed = self.removed.borrow().clone();
         removed.retain(|rule| !may_be_moving(&current, rule, backend));
@@ -402,7 +402,9 @@ impl GroupState {
     }
 
     /// Restores only the alerts, so that [`Self::resend`] can keep them from expiring while
-    /// [`Self::restore`] keeps failing. `backend` may have incomplete data, because a successful
+    /// [`Self::restore`] keeps failing.
+    ///
+    /// It does no harm if `backend` returns incomplete data here, since a successful
     /// [`Self::restore`] replaces these alerts before any rule is evaluated.
     pub async fn restore_for_resending(
         &self,

@@ -18,7 +18,8 @@ use std::sync::{Mutex, MutexGuard};
 /// The header that restricts a query to raw samples.
 pub(super) const RAW: &str = "M3-Metrics-Type: unaggregated\r\n";
 
-/// The headers that restrict a query to the windows of a storage policy.
+/// The HTTP headers that make a query read only the downsampled data of the M3 storage policy
+/// `policy`, such as `1h:2880h`.
 pub(super) fn policy_headers(policy: &str) -> String {
     format!("M3-Metrics-Type: aggregated\r\nM3-Storage-Policy: {policy}\r\n")
 }

@@ -145,7 +145,7 @@ impl Year<'_> {
     }
 
     /// The timestamp of the first sample. It is a minute before a half hour, so that no sample is
-    /// on the boundary of a window.
+    /// on the boundary of a downsampling window.
     const fn first_sample_s(&self) -> i64 {
         (self.start_s / SAMPLE_EVERY_S + 1) * SAMPLE_EVERY_S - 60
     }

@@ -41,8 +41,8 @@ pub fn decode(message: &[u8]) -> Result<HistogramSample, &'static str> {
     decode_fields(message, |field| field.number)
 }
 
-/// Decodes a message that has the same fields under other numbers. `number_of` gives the number
-/// that a field has in remote write, or 0 to skip it.
+/// Like [`decode`], for a histogram message that numbers its fields differently than remote write
+/// does. `number_of` maps a field to its number in remote write, or to 0 to skip it.
 pub(crate) fn decode_fields(
     message: &[u8],
     number_of: impl Fn(Field<'_>) -> u64,
@@ -259,8 +259,9 @@ pub fn encode(ms: i64, histogram: &Histogram, out: &mut Vec<u8>) {
     }
 }
 
-/// Writes one side's buckets: spans as field `number`, then deltas as the next field, or float
-/// counts as the one after that.
+/// Encodes the positive or the negative buckets of a histogram. The spans go into field `number`.
+/// The counts go into field `number + 1` as deltas if `is_integral`, or else into field `number +
+/// 2` as floats.
 pub fn put_side(out: &mut Vec<u8>, number: u64, side: &Buckets, is_integral: bool) {
     let mut next = 0_i64;
     for span in side.chunk_by(|a, b| a.0.checked_add(1) == Some(b.0)) {

@@ -82,7 +82,8 @@ impl Precision {
         Ok(Timestamp(ns))
     }
 
-    /// The nanoseconds of a timestamp's unit.
+    /// The length in nanoseconds of the unit of `timestamp`. If the request gives no precision, the
+    /// unit is guessed from the timestamp's magnitude.
     const fn unit_of(self, timestamp: i64) -> i64 {
         match timestamp.unsigned_abs() {
             _ if self.is_given => self.ns,
@@ -264,7 +265,9 @@ impl<'a> LineReader<'a> {
         }
 
         if !sink.needs_labels() && self.fields.iter().all(|field| field.value.is_none()) {
-            // A cached name will not vouch for the tags, so they are validated here.
+            // When series are identified by fingerprints alone, tags are not parsed: a fingerprint
+            // that the node already knows proves them valid. A line with only string fields gives
+            // no sample and so no fingerprint, so its tags are validated here.
             self.all_tags(tags)?;
         }
 
@@ -297,7 +300,9 @@ impl<'a> LineReader<'a> {
         Ok(())
     }
 
-    /// Parses the tags at the front of `text` as far as the sink needs them. Returns the rest.
+    /// Reads the tags at the front of `text`, which all fields of the line share, and returns the
+    /// rest of the line. If the sink needs only fingerprints and no labels, tags without escapes
+    /// are hashed without being parsed.
     fn common(&mut self, text: &'a str, sink: &mut Sink<'_>) -> Result<&'a str, Rejection> {
         // With an escape, only parsing the tags finds their end.
         let stop = memchr::memchr2(b' ', b'\\', text.as_bytes()).map(|at| text.split_at(at));
@@ -373,8 +378,9 @@ impl<'a> LineReader<'a> {
         Ok(())
     }
 
-    /// Finds the fields whose escaped names would collide. They keep their names, except for one
-    /// that is a valid classic Prometheus name.
+    /// Finds the fields whose names would collide once invalid characters become `_`, such as `a.b`
+    /// and `a-b`, and marks them to keep their original names. A name without invalid characters
+    /// needs no mark, since it does not change.
     fn keep_apart(&mut self) {
         let is_plain = |field: &Field<'_>| field.name.bytes().all(is_metric_byte);
         if self.fields.iter().all(is_plain) {
@@ -487,11 +493,11 @@ fn take_until<'a, const N: usize>(rest: &mut &'a str, ends: &[u8; N]) -> &'a str
     taken
 }
 
-/// Takes the value of a tag.
+/// Takes the value of a tag from the front of `rest`.
 ///
-/// In Influx a value cannot end in a backslash, which escapes the comma after it. So it rejects
-/// `C:\,host=a`, whose `=` is not escaped, and so must we: the tag `host` would be lost. Where the
-/// client has doubled the backslash, as in `C:\\,host=a`, it is clear what was meant.
+/// A backslash at the end of a value escapes the comma after it, so in `path=C:\,host=a` the tag
+/// `host` would become part of the value. That is rejected, as Influx does. If the client has
+/// doubled the backslash, as in `path=C:\\,host=a`, the value is `C:\`.
 fn tag_value<'a>(rest: &mut &'a str) -> Result<Cow<'a, str>, &'static str> {
     let all = *rest;
     let value = take_until(rest, b", ");

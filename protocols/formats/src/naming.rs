@@ -51,7 +51,8 @@ pub(crate) struct NamePart {
 }
 
 impl NamePart {
-    /// The part that the samples of a line or a point share; `None` if it is too long.
+    /// Fingerprints the labels that all samples of one input line or OTLP point share, from their
+    /// raw `bytes` and any `context` that also determines them. `None` if these are too long.
     #[inline]
     pub(crate) fn common(
         key: &FingerprintKey,
@@ -66,7 +67,8 @@ impl NamePart {
         sent.and(Self { fingerprint: key.part::<1>(0, context)?, bytes: context.len() })
     }
 
-    /// The part for the labels that a sample has besides the common ones.
+    /// Fingerprints the labels `own` that a sample has in addition to those that it shares with the
+    /// other samples of its input line or OTLP point. `None` if they are too long.
     pub(crate) fn own(
         key: &FingerprintKey,
         own: &[(&str, &str)],
@@ -77,7 +79,8 @@ impl NamePart {
         Some(Self { fingerprint: key.part::<2>(0, scratch)?, bytes: scratch.len() })
     }
 
-    /// Both parts together; `None` if that is too long.
+    /// Combines the fingerprints of two parts of a series' labels. `None` if the parts together are
+    /// too long to be fingerprinted.
     #[inline]
     pub(crate) fn and(self, other: Self) -> Option<Self> {
         let fingerprint = self.fingerprint.and(other.fingerprint);

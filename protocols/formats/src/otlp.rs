@@ -412,8 +412,9 @@ impl Export<'_> {
         Ok(())
     }
 
-    /// Decides how the points of a metric are stored, and notes that for the request's report.
-    /// `number` is the protobuf field of the metric's data, such as 7 for a sum.
+    /// Decides whether the points of a metric are stored as cumulative values or as deltas, and
+    /// records that for the node's diagnostics. `number` is the protobuf field of the metric's
+    /// data, such as 7 for a sum.
     fn begin_temporality(&mut self, number: u64, data: &MetricData<'_>) -> Temporality {
         let Options { deltas, keeps_starts, converts_histograms, .. } = *self.options;
         let is_delta = matches!(number, 7 | 9 | 10) && data.temporality == TEMPORALITY_DELTA;
@@ -585,14 +586,14 @@ impl Export<'_> {
     /// The nanoseconds to add to the timestamps of the delta points in the current OTLP request (an
     /// export), from 1 to 999,999.
     ///
-    /// Two replicas of an application may send equal resources and times. So the offset is a hash
-    /// of the whole export: a retry gets the same offset and overwrites itself, while another
-    /// export gets another offset and adds up. If an equal export is probably no retry, its arrival
-    /// time is hashed too.
+    /// Two replicas of an application may send deltas for the same series and time, which must add
+    /// up instead of overwriting each other. So the offset is a hash of the whole export: a retry
+    /// gets the same offset and overwrites itself, while another export gets another offset. If the
+    /// sender may send identical exports that are not retries, the arrival time is hashed too.
     ///
-    /// The offset is never zero, which marks the sum of a millisecond, and the hash must stay the
-    /// same in later releases. All series of an export get the same timestamps, which block files
-    /// store only once.
+    /// The offset is never zero, since zero marks a sample that is the sum of all deltas of its
+    /// millisecond. The hash must stay the same in later releases. All series of an export get the
+    /// same offset, so that they have equal timestamps, which block files store only once.
     fn offset_of_export(&mut self, first_point_ns: (u64, u64)) -> Span {
         *self.export_offset.get_or_insert_with(|| {
             self.sink.note_deltas();

@@ -159,7 +159,8 @@ mod tests {
         let mut batch = WriteBatch::default();
         let mut points = Points::default();
         let series = batch.series(&Labels::from_pairs([("a", "b")]).unwrap()).unwrap();
-        // Two histograms of five samples, a point without any, a gauge, and the resource.
+        // Four OTLP points: two histograms of five samples each, a point without samples, and a
+        // gauge. The sample after them is `target_info`, which belongs to no point.
         for (time, samples) in [(10, 5), (10, 5), (10, 0), (20, 1)] {
             points.begin(batch.samples.len());
             (0..samples).for_each(|_| batch.append(series, Timestamp(time), 1.0));

@@ -246,8 +246,9 @@ pub(crate) fn read_series<'a>(
     Ok(line.split_at(line.len().saturating_sub(rest.len())))
 }
 
-/// Like [`read_series`], without parsing. An exemplar makes the guess wrong, and the cache then
-/// misses.
+/// Splits a line into the text of its series and the rest, like [`read_series`], but by searching
+/// for the last `}` instead of parsing. On a line with an exemplar that is the wrong brace. The
+/// text then matches no known series, so the request is decoded again with full parsing.
 fn guess_series(mut line: &str) -> (&str, &str) {
     match memchr::memrchr(b'}', line.as_bytes()) {
         Some(brace) => line.split_at(brace.saturating_add(1)),

@@ -83,9 +83,11 @@ impl Decoder {
         }
     }
 
-    /// Reads the samples of `body` and the fingerprints of their series into the batch, which then
-    /// has no label bytes. Returns false if the body must be decompressed.
-    /// The result is the same as that of [`Mode::Fast`].
+    /// Reads the samples of `body` and the fingerprints of their series into `batch`, without
+    /// storing labels or decompressing the whole body at once.
+    ///
+    /// The samples are the same as with [`Mode::Fast`]. Returns false if the body is unusual or
+    /// corrupt; the caller must then use [`Self::decompress`] and [`Self::split`].
     pub fn read_packed(
         &mut self,
         body: &[u8],
@@ -185,8 +187,10 @@ pub(crate) const fn malformed(why: &'static str, at: usize) -> FormatError {
     FormatError::Message { message, why: Cow::Borrowed(why), at: Some(at) }
 }
 
-/// Whether `span` consists of whole label fields. If so, [`Mode::Fast`] has split its series
-/// correctly into labels and samples.
+/// Whether `span` consists of complete protobuf label fields.
+///
+/// [`Mode::Fast`] guesses where a series' labels end from the last bytes of its message, and this
+/// check confirms the guess.
 #[must_use]
 pub fn is_label_fields(span: &[u8]) -> bool {
     let mut rest = span;

@@ -61,8 +61,9 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    /// A decoder within `limits`, which also hold for the labels that the batch gets. The key is
-    /// that of a node that knows series by their fingerprints.
+    /// A decoder that enforces `limits`; the limit on decoded bytes also applies to the labels that
+    /// it builds. `key` is the node's key for fingerprints of series, which [`Self::read_known`]
+    /// needs.
     #[must_use]
     pub fn new(limits: DecodeLimits, key: Option<Arc<FingerprintKey>>) -> Self {
         let decoded_bytes = limits.decoded_bytes.min(1 << 30);
@@ -319,7 +320,8 @@ impl Walk<'_, '_> {
 
                 self.note_start(sent.start_ms);
             }
-            // The same stale marker ends a series of floats or of histograms.
+            // A histogram's stale marker is stored as the float stale marker, which ends both kinds
+            // of series.
             Ok(None) => {
                 let value_bits = STALE_NAN_BITS;
                 self.batch.samples.push(Sample { series, timestamp, value_bits });

@@ -136,9 +136,10 @@ impl<'a> Sink<'a> {
         if let Naming::Names(key) = self.naming { Some(key) } else { None }
     }
 
-    /// Adds samples that have fingerprints but no labels. Each item of `all` has a sample's own
-    /// part of the fingerprint, which is combined with `common`, and its value. Returns `None`, and
-    /// adds nothing, if a limit would be exceeded.
+    /// Adds samples whose series are identified by fingerprints, without labels. `common` is the
+    /// fingerprint of the labels that they share. `all` has, for each sample, the fingerprint of
+    /// its other labels and its value. Returns `None`, and adds nothing, if a limit would be
+    /// exceeded.
     #[inline]
     pub(crate) fn add_named(
         &mut self,
@@ -335,7 +336,8 @@ impl CommonLabels {
         let start = self.encoded.len();
         write_label(&mut self.encoded, name, value);
 
-        // A field ends in the value, whose tag and length follow the name.
+        // An encoded label ends with the name, the value's tag and length, and the value. So the
+        // positions are computed backward from the end.
         let end = self.encoded.len();
         let value_start = end.saturating_sub(value.len());
         let name_end = value_start.saturating_sub(varint_len(value.len())).saturating_sub(1);

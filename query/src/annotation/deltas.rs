@@ -62,11 +62,13 @@ impl Annotations {
         self.info(&format!("{PREFIX}{}{}", quote(metric), note.text()), pos);
     }
 
-    /// Moves the annotations about metrics of delta temporality from one core's `partial` result
-    /// into `self`. One of them, [`DeltaNote::Read`], is never shown: it only records that deltas
-    /// were used as plain samples. Whether the user must be warned of that depends on the rest of
-    /// the query, so it is replaced by the annotation that `of_read` returns, or is dropped if that
-    /// is `None`.
+    /// Moves the annotations about OTLP metrics of delta temporality from one core's `partial`
+    /// result into `self`.
+    ///
+    /// [`DeltaNote::Read`] is an internal marker that the core has used deltas as plain samples.
+    /// Whether that is a mistake depends on the rest of the query, which the core does not know. So
+    /// the marker is replaced by the annotation that `of_read` returns, or dropped if that is
+    /// `None`.
     pub(crate) fn take_deltas(
         &mut self,
         partial: &mut Self,

@@ -91,8 +91,8 @@ impl WindowTask {
         };
         self.row = Row { labels, drops_name, ..Row::default() };
 
-        // Inside a subquery, the range function around the subquery counts the samples for the
-        // statistics.
+        // Count the samples for the query's statistics, unless this call is inside a subquery. In
+        // that case the range function around the subquery counts samples instead.
         if matches!(self.counting, Counting::BySteps | Counting::AtOnce) {
             self.count_windows(&mut cx.counts);
         }

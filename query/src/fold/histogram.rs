@@ -107,7 +107,8 @@ impl HistogramCells {
         Ok(Self { cells, notes, metric, incompatible_metrics, ..Self::default() })
     }
 
-    /// Queues the cells of another fold, whose groups have the numbers `groups` here.
+    /// Queues the histogram aggregates of another core, to be merged into these later. `groups`
+    /// maps that core's group numbers to the numbers used here.
     pub(super) fn take(&mut self, other: Self, groups: &[usize]) {
         self.notes.merge(other.notes);
         self.metric = other.metric;
@@ -166,7 +167,9 @@ impl Fold {
         self.histograms.left()
     }
 
-    /// Merges one histogram of another core or computes one result. Returns the numbers touched.
+    /// Does one small step of finishing the aggregation of histograms, so that the caller can yield
+    /// in between: merges one histogram of another core or, when none is left, computes one result.
+    /// Returns the work done, as the histogram's size in samples.
     pub(crate) fn finish_one_histogram(&mut self) -> usize {
         let mean = self.op == AggregateOp::Avg;
         let cells = &mut self.histograms;

@@ -84,8 +84,10 @@ impl FragmentEval {
         }
     }
 
-    /// Sets the current time. A delta that was due just before it is assumed to be still on its
-    /// way, instead of meaning that there were no events.
+    /// Sets the current time, for series of OTLP deltas.
+    ///
+    /// A missing delta normally means that there were no events. But one that was due just before
+    /// the current time is assumed to be still on its way.
     #[must_use]
     pub const fn at_present(mut self, now_ms: i64) -> Self {
         self.now_ms = now_ms;
@@ -406,8 +408,8 @@ impl FragmentEval {
         self.check(0)
     }
 
-    /// Stores everything that [`Self::take_from`] has merged in `other`, which is one of the
-    /// results that it has emptied.
+    /// Stores the result that [`Self::take_from`] has merged from several cores in `other`. Pass
+    /// one of the partial results that were merged, whose series `take_from` has moved out.
     pub fn finish_into(self, other: &mut Partial) {
         other.body = self.finish().body;
     }

@@ -25,10 +25,10 @@ const fn counts_series(op: AggregateOp) -> bool {
 }
 
 impl Plan {
-    /// The annotation for selector number `fragment`, which has used deltas as plain samples. There
-    /// is none if only the existence of the series matters, if the series reach the result
-    /// unchanged (which then shows their `__temporality__` label), or if the selector names that
-    /// label.
+    /// The annotation that tells the user that selector number `fragment` has treated OTLP deltas
+    /// as plain samples. `None` if that is harmless or evident: the query only tests that the
+    /// series exist, the series reach the result unchanged and so show their `__temporality__`
+    /// label, or the selector has a matcher on that label.
     pub(crate) fn note_for_deltas(&self, fragment: usize) -> Option<DeltaNote> {
         let is_own = |op: &Op| {
             matches!(op, Op::Leaf { fragment: own, .. } | Op::RawLeaf { fragment: own }

@@ -121,7 +121,9 @@ impl Expr {
                     open.extend(param.as_deref().map(inner));
                 }
                 ExprKind::Binary { first, rest } => {
-                    // From the right, since `group_right` concerns the operand before it.
+                    // Go through the operators from right to left. Each operand is affected by the
+                    // operator before it and by the one after it, and `of_left` carries the effect
+                    // of the latter.
                     let mut of_left = Combined::default();
                     for operation in rest.iter().rev() {
                         let [left, right] = joined_sides(operation);

@@ -250,8 +250,9 @@ impl DeltaCall {
     }
 }
 
-/// Whether a series of deltas has no sample in the window of some step, which is `reach_ms` long,
-/// although it had one within [`IDLE_MAX`] before. A cumulative counter might have one there.
+/// Whether, at some step, a series of OTLP deltas has no sample in the window of length `reach_ms`,
+/// although it had one within [`IDLE_MAX`] before. Deltas are not sent while nothing happens, so
+/// the result has a gap where a cumulative counter would have a value.
 pub(crate) fn is_ever_idle(samples: &Samples<'_>, lookup: &Grid, reach_ms: i64) -> bool {
     let floats = samples.times_ms.iter().copied();
     let mut times: Vec<i64> = floats.chain(samples.histograms.iter().map(|one| one.0)).collect();

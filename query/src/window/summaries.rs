@@ -50,7 +50,8 @@ impl WindowEdges {
     /// Whether some window may contain only a part of the time from `first_ms` to `last_ms`.
     #[must_use]
     pub fn divide(&self, first_ms: i64, last_ms: i64) -> bool {
-        // An end at exactly `last_ms` counts too, since a query with open ends omits that sample.
+        // A window that ends exactly at `last_ms` counts too, since in M3's PromQL dialect a
+        // selector with an offset may omit the sample at the very end of its range.
         self.has_end_within(first_ms, last_ms)
             || self.has_end_within(
                 first_ms.saturating_add(self.reach_ms),
@@ -129,7 +130,8 @@ impl Omissions {
         self.0.is_empty()
     }
 
-    /// The number of stored samples that the merged samples `low..high` stand for.
+    /// The number of stored samples that the samples `low..high` represent. That is more than `high
+    /// - low` where two samples stand in for a precomputed aggregate of a longer run.
     #[inline]
     pub(super) fn count_between(&self, low: usize, high: usize) -> usize {
         if self.is_empty() {

@@ -322,8 +322,9 @@ impl Alerts {
 
         let is_known = move |alert: &Alert| match status {
             Status::Firing => age_ms <= group.tolerance_ms(),
-            // Unless the rule has a result for the current time, a resolution is sent once but not
-            // repeated, because another node may have fired the alert again.
+            // Repeat a resolution only if the rule has been evaluated for the current time.
+            // Otherwise send it just once: another node may have fired the alert again meanwhile,
+            // and a repetition would resolve that.
             Status::Resolved => age_ms <= 0 || alert.sent_ms.is_none(),
         };
         alerts.iter_mut().filter(move |(_, alert)| is_known(alert) && alert.is_due(group, now_ms))

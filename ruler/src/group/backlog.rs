@@ -73,9 +73,11 @@ impl OwnSeries {
         own
     }
 
-    /// Whether `behind` comes from one of the node's own scrape targets for which rules need not
-    /// wait. `behind` represents the series of one job and instance that lack current samples; its
-    /// value may be their last sample's time.
+    /// Whether rules need not wait for the series `behind`, because they come from one of this
+    /// node's own scrape targets, which has no buffered samples left to deliver. `behind` stands
+    /// for the series of one job and instance that lack current samples after an outage. Its value
+    /// may be the time of their last sample, which identifies a target whose series have other
+    /// labels.
     fn contains(&self, behind: &Element, backend: &impl Backend) -> bool {
         let Some(targets) = backend.scraping().map(|all| &all.targets) else { return false };
         targets.find(&behind.labels).is_some_and(|key| self.keys.contains(&key))

@@ -182,9 +182,9 @@ impl<'a, B: Backend> Evaluator<'a, B> {
             self.delta_warning.get_or_insert_with(|| RECORDS_DELTAS.to_owned());
         }
 
-        // This estimates the extra memory of the samples. Each replaces its element of the query
-        // result, and its labels are copied twice: to the series tracked for stale markers, and to
-        // the write.
+        // Estimate the memory that the samples need beyond the query result. A sample takes over
+        // the memory of its result element, but its labels are copied twice more: into the set of
+        // series that will need stale markers, and into the write request.
         let added_bytes = 3 * rule.fixed_labels_bytes() + 2 * ENTRY_BYTES;
         let bytes = elements.iter().map(|one| 2 * one.labels.as_bytes().len() + added_bytes).sum();
         self.memory.grow(bytes)?;

@@ -95,11 +95,11 @@ impl Doubts {
             .any(|one| is_unscraped(&one.worst) && one.by_key.values().all(is_unscraped))
     }
 
-    /// How unreliable missed scrapes make one element of the rule's result. An element with `job`
-    /// and `instance` labels depends only on that target's series, so missed scrapes of other
-    /// targets do not affect it. The exception is a selector whose series are aggregated: in
-    /// `x / on (job) group_left sum by (job) (x)`, each element depends on all targets of its job
-    /// through the divisor.
+    /// How far one element of the rule's result, whose `job` and `instance` are `origin`, may be
+    /// wrong because of missed scrapes. An element with both labels depends only on that target's
+    /// series, so missed scrapes of other targets do not affect it. The exception is a selector
+    /// whose series are aggregated: in `x / on (job) group_left sum by (job) (x)`, each element
+    /// depends on all targets of its job through the divisor.
     pub(super) fn of(&self, origin: Origin) -> Doubt {
         let of_selector = |one: &SeriesDoubts| {
             let known = |key: u64| one.by_key.get(&key).copied();
@@ -214,8 +214,8 @@ impl<'a, B: Backend> Gaps<'a, B> {
         let mut doubts = Doubts::default();
 
         for source in sources(self.group, rule, time_ms, &self.backend.rules()) {
-            // A selector with such a large `offset` reads the time of the missed scrapes only after
-            // rules have stopped checking for them, so it is skipped.
+            // Rules check for missed scrapes only for `INCOMPLETE_MS_MAX` after a gap. A selector
+            // with a larger `offset` reaches the gap only after that, so it is skipped.
             if source.offset_ms > INCOMPLETE_MS_MAX {
                 continue;
             }
@@ -227,7 +227,8 @@ impl<'a, B: Backend> Gaps<'a, B> {
                 continue;
             }
 
-            // The first step of a subquery needs a scrape before it.
+            // The first step of a subquery uses the last sample before it, so the range that must
+            // have no gap begins one scrape interval earlier.
             let interval_ms = self.scraping.targets.interval_ms;
             let margin_ms = if source.window().is_in_subquery { interval_ms } else { 0 };
             let reach_ms =
@@ -287,8 +288,9 @@ impl<'a, B: Backend> Gaps<'a, B> {
             let Some(last_ms) = time_of(&last_ms) else {
                 lacking.unknown.extend((time_ms < first_by_ms).then_some(target));
 
-                // The target has no `up`, but may replace an earlier target of the job that had
-                // another address. The last scrape of the job's earlier targets then shows the gap.
+                // The target has no `up` sample, but may replace an earlier target of the same job
+                // that had another address. If the last scrape of the job's earlier targets is
+                // overdue, this target counts as having missed scrapes.
                 let former_ms = last_ms.get(&former_key).map(|s| (s * 1000.0).round() as i64);
                 let age_ms = former_ms.filter(|ms| *ms < resumed_ms).map_or(0, |ms| time_ms - ms);
                 if age_ms > interval_ms + interval_ms / LATE_PART && time_ms < first_by_ms {
@@ -355,10 +357,10 @@ impl<'a, B: Backend> Gaps<'a, B> {
     }
 
     /// Whether a rule whose selector `source` matches no series should wait for the first scrape of
-    /// `target`. Waiting has a price: `up == 0 unless maintenance` would be delayed by every new
-    /// target, although none has `maintenance`. So a selector that names no `job` or `instance`
-    /// waits only for a limited time, and not at all if its rule had been running long before the
-    /// job was added.
+    /// the new `target`, which might provide them. Waiting has a price: in `up == 0 unless
+    /// maintenance`, `maintenance` usually matches nothing, so every new target would delay the
+    /// alert. So a selector without a `job` or `instance` matcher waits only for a limited time,
+    /// and not at all if its rule had been running long before the job was added.
     fn is_awaited(&self, target: &Target, source: &Source, edited_ms: Option<i64>) -> bool {
         let is_named =
             ["job", "instance"].iter().any(|of| value_of(source.selector(), of).is_some());
@@ -394,8 +396,10 @@ impl<'a, B: Backend> Gaps<'a, B> {
             });
 
             if let Some(target) = found {
-                // In a new cluster, targets move between nodes after some were scraped already. So
-                // the selector's series are looked up at the job's start, not at the last move.
+                // Check whether the selector had series before this target's scraping began or
+                // resumed. In a new cluster, scraping also resumes whenever targets move between
+                // nodes, and by then some targets have been scraped. So for a recent job, check at
+                // the job's start instead.
                 let resumed_ms = self.resumed_ms(target.since_ms);
                 let begun_ms = self.backend.start_ms() + target.since_ms - HANDOVER_MS;
                 let is_new = resumed_ms - begun_ms < INCOMPLETE_MS_MAX;
@@ -420,8 +424,9 @@ impl<'a, B: Backend> Gaps<'a, B> {
         let range_ms = lacking.age_ms_max + self.group.settings.lookback_ms;
         let all = self.series(source, range_ms, source.time_ms).await?;
 
-        // A series with a newer sample than the last scrape of the targets with missed scrapes
-        // cannot come from those targets. Something else writes it, such as a remote write client.
+        // Find the series that have a sample after the last scrape of the targets in `lacking`.
+        // They cannot come from those targets; something else writes them, such as a remote write
+        // client.
         let current = match lacking.renaming_age_ms_min {
             Some(age_ms) => self.series(source, age_ms.max(1), source.time_ms).await?,
             None => Vec::new(),

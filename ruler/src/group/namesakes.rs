@@ -87,9 +87,10 @@ pub(super) async fn send_resolved(
     rule.send_due(Status::Resolved, group, now_ms, backend, |_| true).await;
 }
 
-/// Suppresses the due resolutions of the alerts for which `is_firing` is true, by marking them as
-/// sent. For alerts that have only just resolved, it returns samples of `ALERTS` and
-/// `ALERTS_FOR_STATE` that would overwrite this rule's stale markers.
+/// Suppresses the due notifications that would resolve alerts for which `is_firing` is true,
+/// because another rule still fires them. They are marked as sent. For alerts that have only just
+/// resolved, returns samples of `ALERTS` and `ALERTS_FOR_STATE`, which the caller may write over
+/// this rule's stale markers to keep those series alive.
 fn withhold(
     group: &Definition,
     rule: &ActiveRule,
@@ -165,8 +166,9 @@ async fn check_other_groups(
             }
         }
 
-        // A rule that has just moved to the group being checked has samples only at the evaluation
-        // times of its previous group, so `fired_ms` misses them.
+        // `fired_ms` has only the samples at the evaluation times of the other rule's group. If
+        // that rule has just moved there, its samples are at its previous group's times, so it may
+        // be firing although `fired_ms` is empty.
         let is_new = changed_ms > Some(backend.now_ms() - 2 * grid.interval_ms());
         let may_fire_unseen = is_new || runs_all;
         if fired_ms.is_empty() && !may_fire_unseen || runs == NAMESAKES_MAX {
@@ -180,10 +182,11 @@ async fn check_other_groups(
             None => Doubts::default(),
         };
 
-        // The other rule's latest evaluation may not be stored yet. Its previous evaluation shows
-        // that it still fires the alert only if its `keep_firing_for` is longer than this rule's.
-        // If both rules relied on each other's previous evaluation, each would wait for the other,
-        // and neither would send the resolution.
+        // The other rule may still fire the alert because of its `keep_firing_for`, which only its
+        // stored samples show. Its latest evaluation may not be stored yet, so a sample of the one
+        // before counts too, but only if its `keep_firing_for` is longer than this rule's.
+        // Otherwise both rules could see each other's older sample, and neither would send the
+        // resolution.
         let keep_ms = other.rule().source.keep_firing_for_ms;
         let is_longer = keep_ms > rule.source.keep_firing_for_ms;
         let current_ms = sample_ms - if is_longer { grid.interval_ms() } else { 0 };
@@ -199,9 +202,10 @@ async fn check_other_groups(
                 || keep_ms > 0 && *last_ms >= current_ms
         });
 
-        // This rule's stale markers would keep the other rule from restoring the alert, so samples
-        // overwrite them. That is not done if this rule has `keep_firing_for`, because the other
-        // rule would take such a sample as a sign that this rule still fires.
+        // Both rules share the alert's series in `ALERTS`, so this rule's stale markers would keep
+        // the other rule from restoring the alert after a restart. Overwrite them with samples,
+        // unless this rule has `keep_firing_for`: the other rule would then conclude from those
+        // samples that this rule still fires.
         if !samples.is_empty() && rule.source.keep_firing_for_ms == 0 {
             backend.write(&samples).await.map_err(RuleError::Write)?;
         }

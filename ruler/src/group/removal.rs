@@ -58,9 +58,9 @@ async fn hand_over(group: &Definition, rule: &ActiveRule, sample_ms: i64, backen
     });
     others.truncate(NAMESAKES_MAX);
 
-    // The rule that takes over restores alerts by running its query at two times: the removed
-    // rule's last evaluation, and now. It also resolves the alerts that have ended in between. So
-    // the same two times are checked here.
+    // Another rule of this name takes over each stored alert that its query produces, either at the
+    // removed rule's last evaluation or now, and later resolves those alerts itself. So its query
+    // is run at the same two times here, to find the alerts that must be left to it.
     let last_turn_ms = rule.state.borrow().newest_ms.filter(|_| !rule.is_recording());
     let times_ms = [last_turn_ms.map(|ms| ms - group.offset_ms), Some(sample_ms)];
     for other in others {

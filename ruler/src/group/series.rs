@@ -84,10 +84,11 @@ impl LiveSeries {
     /// Additional stale markers for ended series whose last stored sample is older than the
     /// lookback.
     ///
-    /// A node that restores the group's state detects a marker by an instant query that finds
-    /// nothing although a sample is within the lookback. With a lookback of 5 minutes, a marker 10
-    /// minutes after the last sample cannot be detected, and that node would restore a resolved
-    /// alert. So another marker is written 1 ms before the lookback ends.
+    /// Queries do not return stale markers. So a node that restores the group's state infers one if
+    /// an instant query finds nothing although a sample is within the lookback. With a lookback of
+    /// 5 minutes, that cannot reveal a marker 10 minutes after the last sample, and the node would
+    /// restore a resolved alert as active. So another marker is written 1 ms before the lookback
+    /// ends.
     pub(super) fn backdated_markers(
         &self,
         time_ms: i64,

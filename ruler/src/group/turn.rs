@@ -167,8 +167,9 @@ impl<'a, B: Backend> Turn<'a, B> {
         self.time_ms + late_ms - late_ms % self.group.grid.interval_ms()
     }
 
-    /// Among the results of other rules that `rule` reads, in this group or another, the one that
-    /// is most behind. Returns its name, and whether it has a gap to backfill or is outdated.
+    /// Among the recorded metrics that `rule` reads, from this group or another, finds the one that
+    /// is furthest behind. Returns its name and its lag: it either has a gap that is yet to be
+    /// backfilled, or has outdated values. `None` if all are up to date.
     fn late_input(&self, rule: &'a ActiveRule) -> Option<(&'a str, Lag)> {
         let of_others = self.backend.late_inputs().and_then(|all| all.of(rule.query_hash));
         let of_others = of_others.map(|input| (input.producer.source.name.as_str(), input.lag));
@@ -218,18 +219,18 @@ impl<'a, B: Backend> Turn<'a, B> {
         if let Some(stopped_ms) = self.backend.prometheus_stopped_ms() {
             let replaced_ms = stopped_ms - self.group.prometheus_offset_ms;
 
-            // Prometheus has already evaluated this query time, so the rule waits. If Prometheus'
-            // last evaluation lies more than an interval in the future, the clock was set back, and
-            // the rule must not wait for that long.
+            // Skip the rule if the replaced Prometheus has already evaluated this query time. The
+            // exception is a last evaluation by Prometheus that lies more than an interval in the
+            // future: the clock was set back then, and the rule must not be skipped for that long.
             if (sample_ms + 1..=self.time_ms + self.group.grid.interval_ms()).contains(&replaced_ms)
             {
                 return Some(RuleError::EvaluatedByPrometheus);
             }
 
-            // Groups are evaluated at other times here than in Prometheus. For a recording rule
-            // with an interval of 4 minutes, 8 minutes may pass between Prometheus' last sample and
-            // the first one here. That exceeds the lookback, so a rule that reads the metric would
-            // find nothing.
+            // Skip the rule while a recorded metric that it reads may have a gap because of the
+            // takeover. Groups are evaluated at other times here than in Prometheus, so with an
+            // interval of 4 minutes, 8 minutes may pass between Prometheus' last sample and the
+            // first one here. That exceeds the lookback, so the rule would find nothing.
             let since_ms = sample_ms - replaced_ms;
             let may_be_stale = |one: &Source| {
                 let every_ms = one.recorded_every_ms;
@@ -265,8 +266,9 @@ impl<'a, B: Backend> Turn<'a, B> {
             return self.postpone(rule, input).await;
         }
         if let Some(why) = self.awaits_replacement(rule) {
-            // A rule recognizes its stored alerts by running its query, which may not have been
-            // possible yet. So an alerting rule without alerts restores again when it can run.
+            // Restoring a rule's alerts from storage requires running its query, which may have
+            // been impossible so far. So if an alerting rule has no alerts, restore them again once
+            // it can run.
             let has_alerts = !rule.state.borrow().alerts.is_empty();
             rule.state.borrow_mut().needs_restore = !rule.is_recording() && !has_alerts;
             return self.skip(rule, why).await;
@@ -321,10 +323,9 @@ impl<'a, B: Backend> Turn<'a, B> {
             rule.state.borrow_mut().outdated_hops = hops;
         }
 
-        // A recording rule whose result this rule reads has failed in this evaluation. This rule
-        // would compute from the previous value, and might overwrite a correct sample. It writes
-        // nothing instead: the gap shows a node that takes over the group that this evaluation must
-        // be backfilled.
+        // If a recording rule that this rule reads has failed in this evaluation, this rule would
+        // compute from an old value, and might overwrite a correct sample. So it writes nothing. If
+        // another node takes over the group, it sees the gap and backfills this evaluation.
         let unavailable = rule.inputs.names().find(|name| self.unavailable.contains(name));
         if let Some(name) = unavailable.filter(|_| rule.is_recording()) {
             self.note_unrecorded(rule);
@@ -488,8 +489,9 @@ impl<'a, B: Backend> Turn<'a, B> {
         };
 
         let mut markers = Vec::new();
-        // If other groups have the same evaluation times, a series that seems to end here could
-        // belong to a group that has yet to backfill this time. It then gets no marker.
+        // Mark as stale the series that the previous evaluation had and this one lacks. Skip that
+        // if other groups may have the same evaluation times: such a series could belong to one of
+        // them, which has yet to backfill this time.
         if !self.group.shares_grid {
             let mut present = stored_at(this_ms);
             present.extend(samples.iter().map(|sample| &sample.labels));
@@ -497,8 +499,9 @@ impl<'a, B: Backend> Turn<'a, B> {
             markers.extend(ended.into_iter().map(|labels| Sample::stale(labels.clone(), this_ms)));
         }
 
-        // If the next evaluation is missing too, a series that is in the rule's newest result is
-        // assumed to continue, and gets no marker.
+        // A series of this result that the next evaluation lacks gets a stale marker at that next
+        // time. If the next evaluation is missing too, a series is assumed to continue if the
+        // rule's newest result has it.
         let next = stored_at(next_ms);
         let state = rule.state.borrow();
         let ending = samples.iter().map(|sample| &sample.labels).filter(|labels| {

@@ -54,8 +54,9 @@ fn survey(data: u64, point: &[u8]) -> Option<(Range<usize>, bool)> {
 }
 
 impl Export<'_> {
-    /// Fingerprints a point by its encoded attributes, if possible. Returns the parts of the point
-    /// that still have to be decoded; they omit the attributes if no labels are needed.
+    /// Fingerprints the series of an OTLP data point by its encoded attributes, if possible.
+    /// Returns the bytes that still have to be decoded, as two slices: the whole point and an empty
+    /// slice, or, if no labels are needed, the bytes before and after the attributes.
     pub(super) fn name_point<'p>(&mut self, data: u64, point: &'p [u8]) -> [&'p [u8]; 2] {
         // If several scopes have points with the same metric and attributes, those points get their
         // scope's labels too. So the attributes alone do not determine a point's labels then.
@@ -82,8 +83,8 @@ impl Export<'_> {
         [&point[..span.start], &point[span.end..]]
     }
 
-    /// Builds the labels of the point that was last passed to [`Self::name_point`], unless its
-    /// attributes were skipped.
+    /// Builds the labels of the current OTLP data point in `self.labels`. Does nothing if
+    /// [`Self::name_point`] has found that a fingerprint is enough to identify the point's series.
     pub(super) fn label_point(
         &mut self,
         metric: &Metric<'_>,

@@ -96,8 +96,9 @@ impl Writers {
         }
 
         let overlap_ms = old.time_ms.min(time_ms).saturating_sub(old.start_ms.max(start_ms));
-        // Skip summaries that look like deltas. Their replicas overlap too, but the advice to give
-        // each an `instance` would not help.
+        // Report no overlap for a summary that seems to count per interval (`restarts > 0`). The
+        // finding `SeveralWriters` advises giving each sender its own `instance` label, which would
+        // not make the rates of such a summary correct.
         if overlap_ms <= 0 || old.restarts > 0 {
             return None;
         }
@@ -114,8 +115,9 @@ impl Writers {
         new.other_start_ms = if starts_apart_ms > 0 { old.start_ms } else { old.other_start_ms };
         *place = Some(new);
 
-        // Two writers' start times alternate. So do one writer's estimates of its start, but only
-        // by whole seconds or by a few milliseconds.
+        // If two processes write the counter, the start time alternates between two values. It can
+        // also alternate for one process that estimates its start, but then the values differ by
+        // whole seconds or by a few milliseconds, so those cases are excluded.
         let alternates = start_ms == old.other_start_ms
             && starts_apart_ms > START_JITTER_MS
             && !starts_apart_ms.is_multiple_of(1000);

@@ -49,8 +49,9 @@ pub fn append_floats(message: &mut Vec<u8>, labels: &[u8], times_ms: &[i64], val
         let end = message.len() + len;
         message.extend_from_slice(&field);
         message.truncate(end);
-        // Clear the last varint byte's continuation bit after the copy. A one-byte store to the
-        // array would stall the wider loads that copy it.
+        // Clear the continuation bit of the timestamp's last byte in `message`, not in `field`
+        // before the copy. The CPU would stall if the copy's wide loads directly followed a
+        // one-byte store to the same memory.
         message[end - 1] &= 0x7f;
     }
 }

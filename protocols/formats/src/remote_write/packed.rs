@@ -51,7 +51,8 @@ impl PackedReader {
         let content_max = CONTENT_GROWTH.saturating_mul(declared).min(KNOWN_CONTENT_BYTES_MAX);
         let mut pass = Pass { read: 0, key, samples_max, content_max };
 
-        // The decompressed bytes that have already left the window.
+        // The number of decompressed bytes that were already parsed and dropped from the sliding
+        // buffer `window`.
         let mut before = 0;
 
         loop {

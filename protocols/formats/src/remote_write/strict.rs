@@ -122,7 +122,8 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Checks that the request may have one more sample besides those so far and the rejected ones.
+    /// Fails if one more sample would exceed the request's limit on samples. Rejected samples count
+    /// toward that limit too.
     fn claim_one(&self) -> Result<(), FormatError> {
         let seen = self.contents.rejected.count.saturating_add(self.samples.len() as u64);
         if seen < self.samples_max as u64 {
@@ -247,7 +248,8 @@ impl Walk<'_> {
         let timestamp = Timestamp::from_ms(ms).filter(|_| labels <= LABEL_BLOCK_BYTES_MAX);
         let (timestamp, histogram) = match (timestamp, histogram) {
             (Some(timestamp), Ok(Some(histogram))) => (timestamp, histogram),
-            // The same stale marker ends a series of floats or of histograms.
+            // A histogram's stale marker is stored as the float stale marker, which ends both kinds
+            // of series.
             (Some(timestamp), Ok(None)) => {
                 *self.histogram_markers += 1;
                 let series = series_at(offset, labels);

@@ -62,9 +62,11 @@ impl Table {
         self.symbols.capacity().saturating_add(self.refs.capacity()).saturating_add(series)
     }
 
-    /// Whether this is the whole table of `message`.
+    /// Whether `message` begins with exactly this cached symbol table, and has no further symbol
+    /// after it.
     fn is_of(&self, message: &[u8]) -> bool {
-        // The tail first: the tables of one client begin alike.
+        // Compare the last bytes first. Different symbol tables of one client usually begin with
+        // the same symbols, so their ends show a mismatch sooner.
         let len = self.symbols.len();
         let tail = len.saturating_sub(TAIL);
         message.get(tail..len) == self.symbols.get(tail..)
@@ -125,7 +127,8 @@ impl Tables {
         Some(())
     }
 
-    /// Whether a table was seen before, as far as its end can tell.
+    /// Whether an earlier request probably had the symbol table `symbols`, judging by its length
+    /// and a hash of its last bytes. If not, those two are remembered.
     fn was_seen(&mut self, symbols: &[u8], key: &FingerprintKey) -> bool {
         let tail = symbols.get(symbols.len().saturating_sub(TAIL)..).unwrap_or_default();
         let Some(fingerprint) = key.fingerprint(tail) else { return false };
@@ -184,7 +187,9 @@ fn texts_of<'t, 'a>(
 }
 
 impl<'a> Pass<'a> {
-    /// Reads all series, with the help of a `known` table, or into a new one.
+    /// Reads all series of the message into the batch; `None` if any is unusual or malformed.
+    /// `known` has cached fingerprints from an earlier request with the same symbol table. If `new`
+    /// is given, the fingerprints are recorded in it for later requests.
     fn series(&mut self, known: Option<&Table>, mut new: Option<&mut Table>) -> Option<()> {
         let (symbols, rest) = self.message.split_at_checked(self.start)?;
         let mut texts = None;
@@ -231,8 +236,9 @@ impl<'a> Pass<'a> {
         Some(())
     }
 
-    /// Reads the samples of one series, which must hold nothing else that the response has to
-    /// report. Exemplars need the series' labels, whose references are `refs`.
+    /// Reads the samples, histograms and exemplars of one series. `None` if anything is invalid,
+    /// since only the full decoder can report that to the client. `refs` are the series' references
+    /// into the symbol table, from which the labels for exemplars are built.
     fn samples(
         &mut self,
         frame: &[u8],
@@ -307,7 +313,8 @@ impl<'a> Pass<'a> {
         self.batch.samples.len().saturating_add(more) <= self.limits.samples
     }
 
-    /// Counts the labels of a series as if they were written to the batch.
+    /// Counts the label bytes of `series` toward the request's size limit, as the full decoder
+    /// would, although this path stores no labels. `None` if the limit is exceeded.
     #[inline]
     fn claim(&mut self, series: &Series) -> Option<()> {
         self.labels = self.labels.saturating_add(series.labels_len as usize);

@@ -86,8 +86,8 @@ impl Planner {
         Ok(self.plan.add(*op, inputs, grid))
     }
 
-    /// A range function that the cores cannot compute: over a subquery, or with arguments that
-    /// change.
+    /// Plans a range function that cannot be pushed down to the cores that store the series: one
+    /// over a subquery, or with scalar arguments that may differ between steps.
     fn window(
         &mut self,
         function: RangeFunction,
@@ -111,7 +111,8 @@ impl Planner {
             return Err(QueryError::BadData(text.to_owned()));
         };
 
-        // Prometheus does not keep the position of a subquery after evaluating it.
+        // `pos` is the place in the query text that annotations name. For a subquery argument it is
+        // left empty, to match Prometheus, which loses that position.
         let pos = match args.first() {
             Some(first) if !matches!(first.kind, ExprKind::Subquery { .. }) => first.pos,
             _ => Pos::default(),
@@ -178,8 +179,8 @@ impl Planner {
         let is_by_label = name.starts_with("sort_by_label");
 
         let op = if grid.count != 1 {
-            // The order is visible only in an instant query. A range query gets a warning, unless
-            // it is pinned to one time.
+            // Sorting has an effect only in an instant query. A range query gets a warning, unless
+            // the arguments are the same at every step, as with an `@` modifier.
             let warning = (!args.iter().all(|a| is_step_invariant(a))).then_some(pos);
             Op::SortInRange { warning, keeps_histograms: is_by_label }
         } else if is_by_label {
@@ -276,8 +277,8 @@ fn first_selector<'e>(
     }
 }
 
-/// The operation of a function whose inputs are its first arguments, and the number of these
-/// arguments.
+/// The operation for the function `name`, and how many of its leading `args` are evaluated as the
+/// operation's inputs. Any further arguments are string literals, which the operation contains.
 #[inline(never)]
 fn plain_call(name: &str, args: &[&Expr]) -> Result<(Box<Op>, usize), QueryError> {
     let op = match name {
@@ -295,7 +296,8 @@ fn plain_call(name: &str, args: &[&Expr]) -> Result<(Box<Op>, usize), QueryError
             let change = label_join(&texts(&args[1..]))?;
             return Ok((Box::new(Op::Label(change)), 1));
         }
-        // An expression has no start timestamps, and a selector has none unless they are enabled.
+        // The result is empty: the argument is not a selector, or start timestamps are disabled. A
+        // selector with start timestamps enabled is planned elsewhere.
         "start_timestamp" => Op::Nothing,
         _ => match (names::date_part(name), names::map_function(name)) {
             (Some(part), _) if args.is_empty() => Op::DateNow(part),

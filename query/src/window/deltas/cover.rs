@@ -199,9 +199,9 @@ impl Timeline {
             let mut point =
                 Point { time_ms, interval_ms, period_ms: 0, writers_ms: 0, is_downsampled };
 
-            // Infer the interval from evenly spaced points. That also applies to downsampled
-            // points: a sender that exports less often than the resolution leaves some windows
-            // empty.
+            // If the point has no stored interval, infer one if it and the two points before it are
+            // evenly spaced. That also applies to downsampled points that are further apart than
+            // their resolution, because their sender exports less often than that.
             if !point.has_interval()
                 && let Some([first, second]) = points.last_chunk()
             {
@@ -276,9 +276,10 @@ impl Timeline {
         Some(Cover::of(high - 1..high, last.time_ms, length_ms))
     }
 
-    /// Whether `range_ms` is so far from a multiple of the export interval that the sum of `window`
-    /// may differ much from what a cumulative counter extrapolates. For example, 90 s contain
-    /// either one or two points of 60 s, but never one and a half.
+    /// Whether the sum of the deltas in `window` may differ much from what a cumulative counter
+    /// would extrapolate, because `range_ms` is far from a multiple of the sender's export
+    /// interval. For example, 90 s contain either one or two deltas of 60 s, but never one and a
+    /// half.
     pub(super) fn is_cut_by(&self, window: &Cover, range_ms: i64) -> bool {
         let Some([before, last]) = self.0[..window.all().end].last_chunk() else { return false };
         let silence_ms = window.times_ms.end.saturating_sub(last.time_ms);
@@ -313,7 +314,8 @@ impl Timeline {
             return silence_ms < last.interval_ms.saturating_mul(VALID_FOR);
         }
 
-        // Only a series that had events in its last two intervals is likely to have more.
+        // A sender omits deltas without events. So expect another delta only if the last two came
+        // in consecutive intervals, and exactly one is overdue.
         let Some([before, _]) = points.last_chunk() else { return false };
         if !last.follows(before) || silence_ms / last.period_ms != 1 {
             return false;
@@ -374,8 +376,9 @@ impl Timeline {
         let silence_ms = window.end.saturating_sub(last.time_ms);
         let mut to_ms = window.end - silence_ms % interval_ms;
 
-        // Senders that align their timestamps to the interval all add to the same sample. While
-        // that sample is recent, some of them may not have sent yet, so it is left out.
+        // If several senders align their timestamps to the export interval, their deltas add up in
+        // one sample. While that sample is recent, some senders may still be missing from it, so it
+        // is left out.
         let is_incomplete = to_ms == last.time_ms
             && last.time_ms % last.interval_ms.max(1000) == 0
             && is_recent(last.time_ms, &last, now_ms);

@@ -62,8 +62,8 @@ impl<B: Backend> Restorer<'_, B> {
 
         for (name, rules) in &rules {
             let mut stored = by_name.remove(*name).unwrap_or_default();
-            // An earlier attempt to restore may have left alerts in the rules that have ended
-            // since, so they are cleared.
+            // Clear the alerts that an earlier attempt to restore has left in the rules, since they
+            // may have ended meanwhile.
             for rule in rules {
                 let mut state = rule.state.borrow_mut();
                 state.alerts.active.clear();
@@ -155,10 +155,11 @@ impl<B: Backend> Restorer<'_, B> {
         if turn_ms < rounded_ms + 1000 { turn_ms } else { rounded_ms }
     }
 
-    /// Runs the `rules` again, and moves each alert that a rule produces from `stored` to that
-    /// rule. It tries the time of the alert's last sample, then the present, and then, for rules
-    /// with `keep_firing_for`, the time at which the alert became active. Returns the rules whose
-    /// queries fail; they do not hold up the other rules.
+    /// Assigns the `stored` alerts to the `rules` that fired them, by running the rules' queries
+    /// again. An alert that a rule produces moves from `stored` into that rule's state. The queries
+    /// run at the time of the alert's last sample, then at the present, and then, for rules with
+    /// `keep_firing_for`, at the time at which the alert became active. Returns the rules whose
+    /// queries failed; the other rules are restored regardless.
     async fn adopt_reproduced<'r>(
         &self,
         rules: &[&'r ActiveRule],

@@ -57,16 +57,18 @@ impl<'a, B: Backend> Restorer<'a, B> {
         let ended_ms = if has_ended { newest_ms } else { newest_ms - group.grid.interval_ms() };
         let complete_ms = written.iter().map(|one| one.sample_ms).fold(ended_ms, i64::min);
 
-        // A backfill writes the last rule last, so that rule's series shows which times are still
-        // missing. It is used even if the newest evaluation did not get as far as that rule.
+        // A backfill writes the group's last recording rule after all others, so gaps in that
+        // rule's series show which evaluations are still missing. Use its series even if its newest
+        // sample is older than those of other rules.
         let filled_last = written.iter().max_by_key(|one| (position(one), one.sample_ms));
         let labels = &filled_last.unwrap_or(last).series[0];
         let stored_ms = self.optional(self.read_sample_times(labels, oldest_ms).await)?;
         let mut missed_ms = self.optional(self.find_gaps(labels, &stored_ms, complete_ms).await)?;
         missed_ms.extend(group.grid.between(complete_ms + group.offset_ms, self.time_ms));
 
-        // The group may have had another name or interval meanwhile, and so other evaluation times.
-        // An evaluation does not count as missed if such a sample lies within an interval of it.
+        // The group may have run under another name or interval meanwhile, and so have written
+        // samples at other times than its current schedule. An evaluation does not count as missed
+        // if such an off-schedule sample lies within one interval of it.
         missed_ms.retain(|turn_ms| {
             let sample_ms = turn_ms - group.offset_ms;
             let interval_ms = group.grid.interval_ms();
@@ -187,9 +189,9 @@ impl<'a, B: Backend> Restorer<'a, B> {
         Ok(stored.iter().filter(|series| series.labels == *labels).flat_map(times).collect())
     }
 
-    /// The evaluations up to `end_ms` that an earlier leader had yet to backfill. They show as gaps
-    /// without a stale marker in the series `labels`, whose sample times are `stored_ms`. Only one
-    /// series is checked, to keep this cheap.
+    /// The evaluations up to `end_ms` that the node that ran this group before had missed and not
+    /// yet backfilled. They show as gaps without a stale marker in the recorded series `labels`,
+    /// whose sample times are `stored_ms`. Only one series is checked, to keep this cheap.
     async fn find_gaps(
         &self,
         labels: &Labels,
