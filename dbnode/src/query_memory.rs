@@ -109,7 +109,7 @@ impl QueryMemory {
         self.bucket_requests.fetch_add(more, Relaxed) + more
     }
 
-    /// An empty reservation for one part of the results.
+    /// A new, empty memory reservation for one part of this query's results.
     #[must_use]
     pub fn hold(self: &Arc<Self>) -> Reservation {
         Reservation { query: Arc::clone(self), bytes: 0 }

@@ -635,7 +635,8 @@ impl DbNode {
         let mut response = self.write(to, &samples, &buffer).await;
 
         // Release these before waiting for the sync. The sender can reuse the buffer only when no
-        // other core holds it, and can forget its ordinals only when `epoch` is dropped.
+        // other core holds it. And `epoch` marks this write as in progress, which makes an eviction
+        // wait, since the write may use the old series numbers.
         drop((buffer, epoch));
         self.acknowledged(&mut response).await;
 

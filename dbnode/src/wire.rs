@@ -190,7 +190,8 @@ impl DataRequest for EvaluateFragment {
     }
 
     async fn read_result(&self, from: &mut Reader<'_>) -> Result<FragmentResponse, WireError> {
-        // In the order in which they were written.
+        // The fields are read in the order in which they are listed here, which must be the order
+        // in which `write_result` writes them.
         let mut result = FragmentResponse {
             matched: Wire::read(from)?,
             docs: Wire::read(from)?,

@@ -183,7 +183,8 @@ impl Client {
         Ok(response)
     }
 
-    /// Opens a connection. Through a proxy, one with TLS is a tunnel.
+    /// Opens a connection to the server or its proxy. With a SOCKS proxy, or an `https` server
+    /// behind any proxy, it is a tunnel through the proxy.
     async fn connect(
         &self,
         tls: Option<&Connector>,
@@ -372,7 +373,8 @@ impl Drop for ClientResponse<'_> {
     fn drop(&mut self) {
         let mut idle = self.client.idle.borrow_mut();
         if self.reader.is_reusable() && idle.len() < self.client.idle_max {
-            // Most clients are those of scrape targets, which never have a second connection.
+            // Allocate room for just one more connection. Most clients belong to scrape targets,
+            // which never have a second one.
             idle.reserve_exact(1);
             idle.push((self.connection.clone(), time::now()));
         }

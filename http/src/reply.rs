@@ -333,7 +333,8 @@ impl ReplyFormat {
 
     async fn series(&self, mut series: Vec<m3_metric::Labels>, mut notes: Notes) -> Response {
         let len = self.cut(series.len(), &mut notes);
-        // M3 counts labels, and omits the first series past the limit and all after it.
+        // M3's limit counts labels, not series. The series that takes the total over the limit is
+        // omitted, and so are all later ones.
         let limit = self.metadata_limit();
         let mut shown = 0;
         let mut results = 0;

@@ -243,7 +243,8 @@ impl<H: Handler> Server for ServerState<H> {
     fn admit(&self, open: usize) -> Admission {
         let mut limit = self.limits.connections;
         if open > CONNECTIONS_GUARANTEED && self.budget.is_full() {
-            // A connection takes some memory before its first request is known.
+            // At the memory limit, accept only the guaranteed number of connections. Each takes
+            // memory before it has sent a request that could be rejected.
             limit = limit.min(CONNECTIONS_GUARANTEED);
         }
 

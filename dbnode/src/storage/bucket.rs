@@ -167,8 +167,9 @@ impl DbNode {
         let outcome = worker.run(assignment).await?;
 
         if let Some(added) = outcome.added {
-            // The stub is registered as its own source (`gone` and `new`). Without a source it
-            // would count as a flush, whose samples can be recovered from the commit log.
+            // Register the stub as a rewrite of itself, by listing it as both `gone` and `new`. A
+            // file that is only `new` would count as a flush, whose samples can be recovered from
+            // the commit log.
             let new = vec![(assignment.inventory.namespace, added.name)];
             self.files
                 .register

@@ -101,7 +101,8 @@ impl Compactor {
         }
     }
 
-    /// Compacts the files of one block; false if no other block should be tried now.
+    /// Compacts the files of one block that is due. Returns whether the caller should go on with
+    /// the next block: false if none is due, or if the disk is full or failing.
     async fn compact(&self, namespace: NamespaceId) -> bool {
         let _turn = self.lock.acquire(1).await;
         let shards = self.state.shared.shards;
@@ -287,7 +288,8 @@ impl Compactor {
             return Ok(());
         }
 
-        // Queries that started earlier still list the old files.
+        // Wait for the queries that started earlier and still use the old files, before removing
+        // those.
         while files.iter().any(|file| Rc::strong_count(file) > 1) {
             time::sleep(QUERIES_EVERY).await;
         }
@@ -308,8 +310,9 @@ impl Compactor {
     ) -> Result<Option<FinishedFile>, BlockError> {
         debug_assert_eq!(self.lock.available(), 0, "the caller holds the compaction lock");
 
-        // A crash after a compaction may leave a source file beside its output. Rewriting the
-        // source would reuse the output's name, and the output may have more samples.
+        // A crash after a compaction may leave an input file beside its output. Such a leftover
+        // gets no replacement: a rewrite of it would have the output's name, and so overwrite a
+        // file that may have more samples.
         if let [file] = files
             && list.iter().any(|other| other.name.is_made_of(&file.name))
         {

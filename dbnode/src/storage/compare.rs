@@ -188,8 +188,9 @@ impl Digests {
         };
         let is_theirs = |labels: &[u8]| by_labels.contains_key(labels);
         let mut missing_samples = match self.scan(range, ObjectUse::Only(&is_theirs), add).await {
-            // Without the bucket, compare with local files only. Samples that an object has too are
-            // then stored again, and removed from the local files later.
+            // If the bucket cannot be read, compare with local files only. Samples that this node
+            // has only in the bucket then look missing and are stored again. These duplicates are
+            // removed from the local files later.
             Err(FetchError::Bucket(_)) => self.scan(range, ObjectUse::Skipped, add).await?,
             found => found?,
         };

@@ -99,7 +99,8 @@ impl Deleter {
         Self { state, files, flusher, compactor, windows, digests, postponed }
     }
 
-    /// Runs an [`EraseJob`]. Windows that lose samples are recomputed afterwards.
+    /// Runs this core's part of a deletion. Downsampling windows that lose samples are recomputed
+    /// afterwards.
     #[boxed]
     pub async fn erase(&self, job: EraseJob) {
         let range_ns = range_ns(job.start_ms, job.end_ms);
@@ -118,8 +119,9 @@ impl Deleter {
         let cover = DeletionScope { from_ns, to_ns, stamp_ms: job.stamp_ms };
         let range = Period { namespace: job.namespace, first_ns: from_ns, last_ns: to_ns };
 
-        // No flush begins meanwhile. So a file that is written later has no sample from before the
-        // deletion, and a file that was begun earlier has none from after it.
+        // Keep flushes from starting during the deletion. Then a file that is begun later has none
+        // of the deleted samples, and a file that was begun earlier has no sample that was written
+        // after the deletion.
         let no_freeze = self.flusher.freezing.acquire(1).await;
         let no_search = match job.stamp_ms {
             0 => None,
@@ -132,7 +134,8 @@ impl Deleter {
             return;
         }
 
-        // Earlier queries read the files without the new tombstones.
+        // Wait for the queries that began before the new tombstones were set, since they still read
+        // the deleted samples in files.
         let queries = self.unaware_queries(job.namespace);
         let ended = async move {
             for queries in queries {
@@ -144,7 +147,8 @@ impl Deleter {
         self.state.note_change();
         drop(no_search);
         let synced = self.state.synced().await.map_err(DeleteError::from);
-        // A flush in progress may have failed and restarted with a new file number.
+        // Read the last file number again: a flush in progress may have failed and restarted with a
+        // new one.
         let last_file = erased.and(synced).map(|()| self.flusher.last_file());
         drop(no_freeze);
 
@@ -167,7 +171,8 @@ impl Deleter {
     ) -> Result<(), DeleteError> {
         let namespace = range.namespace;
         for matchers in selectors {
-            // As long as the list is held, the ordinals stay valid.
+            // Hold the list of files (`_list`), as a query does. Evicted series are not freed while
+            // it is held, so the series numbers in `found` stay valid.
             let (found, blocks, _list) = {
                 let store = self.state.store.borrow();
                 let Some(store) = store.namespace(namespace) else { break };
@@ -190,7 +195,8 @@ impl Deleter {
         Ok(())
     }
 
-    /// Deletes samples of a few series from memory. The caller keeps their ordinals valid.
+    /// Deletes samples of a few series from memory. The caller must ensure that no eviction
+    /// invalidates the numbers in `series` meanwhile.
     pub(super) async fn erase_series(
         &self,
         namespace: NamespaceId,
@@ -204,7 +210,8 @@ impl Deleter {
             series.iter().map(labels).sum()
         });
 
-        // A deletion entry is smaller than one sample per series.
+        // Reserve commit log space as for one sample per series, which is more than the entry for a
+        // deletion takes.
         let room = self.state.log.room(Payload::added_bytes_max(series.len(), 0, label_bytes));
         if cover.stamp_ms == 0 {
             abort_on_panic_future(pin!(room)).await?;
@@ -268,7 +275,9 @@ impl Deleter {
         Ok(purged)
     }
 
-    /// Whether a tombstone concerns a quarantined stub, which will be restored with all samples.
+    /// Whether a tombstone applies to a corrupt stub (the local index of an object in the bucket).
+    /// The stub will be restored from the bucket with the deleted samples, so the tombstone is
+    /// still needed.
     fn covers_corrupt_stub(&self, namespace: NamespaceId) -> bool {
         let tombstones = self.state.tombstones(namespace);
         let is_covered = |name: &BlockName| {
@@ -277,8 +286,9 @@ impl Deleter {
         self.state.with(namespace, |of| of.volumes().corrupt().iter().any(is_covered)) == Some(true)
     }
 
-    /// Removes from a file what tombstones cover. Unless it `may_rewrite`, it does so only if that
-    /// is the whole file, and otherwise returns false. The caller holds the compaction lock.
+    /// Removes from a file the samples that tombstones cover. Without `may_rewrite`, the file is
+    /// only deleted if they cover all of it. Returns false if a rewrite was needed but not allowed.
+    /// The caller holds the compaction lock.
     pub(super) async fn purge_file(
         &self,
         volume: Rc<VolumeFile>,
@@ -288,7 +298,8 @@ impl Deleter {
         let (namespace, name) = volume.of_namespace();
         let open = match volume.open().await {
             Ok(open) => open,
-            // It has expired since. A stub that is missing for another reason will be restored.
+            // A missing file has expired since it was listed. A stub (the local index of an object
+            // in the bucket) may be missing for another reason, so mark it to be restored.
             Err(error) if error.is_gone() => {
                 if name.is_stub() {
                     self.files.note_missing(&volume);
@@ -330,8 +341,12 @@ impl Deleter {
         self.rewrite_file(files, None, purged).await.map(|()| true)
     }
 
-    /// Removes freed shards from a stub. Deleted samples leave with a rewrite of its object, which
-    /// must come first; only a tombstone with a stamp stays to hide them.
+    /// Rewrites a stub (the local index of an object in the bucket) without the shards that this
+    /// node has given up.
+    ///
+    /// Deleted samples are not removed here: that takes a rewrite of the object. Until then
+    /// `purged` is not clean, unless the tombstone has a stamp (the write time of a deletion in a
+    /// cluster). Such a tombstone stays anyway, and hides the samples.
     async fn purge_stub(
         &self,
         volume: Rc<VolumeFile>,
@@ -352,7 +367,8 @@ impl Deleter {
         self.rewrite_file(vec![volume], None, purged).await
     }
 
-    /// Rewrites the only one of `files` without deleted samples and `expired` rows.
+    /// Rewrites the single file in `files` without its deleted samples and the `expired` series
+    /// (rows).
     pub(super) async fn rewrite_file(
         &self,
         files: Vec<Rc<VolumeFile>>,
@@ -360,7 +376,9 @@ impl Deleter {
         purged: &mut PurgeResult,
     ) -> Result<(), BlockError> {
         let (namespace, name) = files[0].of_namespace();
-        // Core 0 removes the stubs that are replaced, so that it sees one or the other in a claim.
+        // A replaced stub (the local index of an object in the bucket) is left for core 0 to
+        // remove. Core 0 lists the objects that this node needs, and must always find either the
+        // old stub or the new one.
         let written = if name.part.is_of(self.state.shared.shards) && !name.is_stub() {
             self.compactor.merge(namespace, files, expired).await
         } else {
@@ -374,8 +392,9 @@ impl Deleter {
         }
     }
 
-    /// Returns the `error` of a file, unless this task or another one quarantines it. Nothing in
-    /// it is served then, so nothing has to be removed from it.
+    /// Handles an `error` in purging the file `name`. Returns the error, unless this task or
+    /// another one quarantines the file. A quarantined file is not served, so its deleted samples
+    /// need not be removed.
     async fn skip_if_corrupt(
         &self,
         namespace: NamespaceId,
@@ -411,7 +430,8 @@ impl Deleter {
             time::sleep(QUERIES_EVERY).await;
         }
 
-        // The owner records the change; core 0 removes the files afterwards.
+        // Only the core that owns a file records its replacement in the durable list of files. Core
+        // 0 removes the old files afterwards.
         let kept: Vec<_> =
             rewritten.iter().filter(|file| self.state.store.borrow().keeps(&file.name)).collect();
         let gone = kept.iter().map(|file| (namespace, file.name)).collect();
@@ -419,8 +439,9 @@ impl Deleter {
         self.files.register.note(RegisterChange { gone, new, logs: Vec::new() }).await;
     }
 
-    /// Lists the new files whose old ones expired during the rewrite, so that retention removes
-    /// them too. They would otherwise stay on the disk until the next start.
+    /// Adds a rewrite's output to the core's list of files if the old file expired during the
+    /// rewrite, so that retention removes the output too. It would otherwise stay on the disk until
+    /// the next start.
     fn list_expired_outputs(&self, namespace: NamespaceId, rewritten: &[RewrittenFile]) {
         let kept_from = self.state.kept_from(namespace);
         for by in rewritten.iter().filter_map(|file| file.by) {

@@ -390,7 +390,8 @@ impl Scanner {
 
         let FileRows { file, rows, mut deleted, summaries } = found;
         // A search for labels must not list series whose samples are all deleted, so it reads the
-        // samples where that is unclear. A read of samples notices by itself.
+        // samples of the series for which that is unclear. A search for samples skips this step:
+        // reading them will show that none is left.
         while purpose == Purpose::Labels
             && let unresolved = deleted.unresolved(&rows)
             && !unresolved.is_empty()

@@ -298,7 +298,8 @@ impl FlushManager {
     /// Waits until a flush is due, and flushes. Fails if the commit log fails or is closed.
     #[boxed]
     pub async fn flush_when_due(&self) -> Result<(), LogFailed> {
-        // The caller has freed the series that the last call evicted.
+        // By now the caller has freed the series that the previous call evicted, so record that
+        // memory was released.
         self.note_release();
 
         let mut logged_bytes = None;
@@ -307,8 +308,8 @@ impl FlushManager {
             self.is_idle.set(logged_bytes.replace(bytes) == Some(bytes) && !self.is_needed_soon());
             race(self.next_check(self.options.check_every), self.hurry.notified()).await;
 
-            // First free the samples of the last flush (below). That is cheaper than trying to
-            // evict series, and may be enough.
+            // While memory still has the samples of the last flush (`has_written`), make no attempt
+            // to evict series. Freeing those samples, further below, is cheaper and may be enough.
             let is_due = self.is_flush_due();
             let is_attempt = !self.has_written.get() && self.begin_attempt();
             if is_due || is_attempt {
@@ -332,8 +333,9 @@ impl FlushManager {
             }
 
             if self.has_written.get() && self.unflushed_samples() >= self.options.log_bytes_max {
-                // With many series the next flush comes late. Memory has enough recent samples for
-                // queries by now, so free those of the last flush.
+                // With many series, flushes are far apart. Enough samples have arrived since the
+                // last one to serve queries of recent data, so free the flushed samples without
+                // waiting for the next flush.
                 self.free_written(true).await;
                 self.has_written.set(false);
             }
@@ -382,8 +384,9 @@ impl FlushManager {
         let flushes_max = 2 + u64::from(self.is_writing.get());
         let should_stop = || {
             let stats = self.stats.get();
-            // The logs of earlier runs go only after every core has flushed. With `bytes_max` above
-            // zero some cores may never flush, so do not wait for them.
+            // A core can truncate its log only after every core has flushed and the logs of earlier
+            // runs are deleted. With `bytes_max` above zero, a core with a short log may never
+            // flush, so do not wait for that.
             let is_stuck = bytes_max > 0 && self.awaits_other_cores();
             let are_done = is_stuck || stats.flushes >= before.flushes + flushes_max;
             are_done || stats.failures > before.failures || time::now() >= until
@@ -578,7 +581,9 @@ impl FlushManager {
 
         let (generation, exemplars) = {
             let _no_deletion = self.freezing.acquire(1).await;
-            // No yield here: the frozen samples must be exactly those in the log before the cut.
+            // Do not yield between setting the samples aside for the flush (`freeze`) and starting
+            // a new part of the commit log (`cut`). The earlier part must have exactly the samples
+            // that are flushed.
             let mut store = self.state.store.borrow_mut();
             store.freeze();
             self.frozen_at.update(|[last, _]| [time::now(), last]);
@@ -602,7 +607,8 @@ impl FlushManager {
             self.state.log.release(generation).await?;
         }
 
-        // On a full disk samples have priority; the release above may have made room.
+        // If the disk was too full to rewrite the exemplars to the commit log, try again: deleting
+        // the flushed part of the log may have made room.
         if !are_kept && !self.log_exemplars(exemplars).await? {
             tracing::warn!("the disk is full: exemplars are in memory only until the next flush");
         }

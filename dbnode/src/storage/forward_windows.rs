@@ -120,9 +120,9 @@ impl WindowManager {
             .then(|| (self.late_samples.borrow_mut(), closed_ns))
     }
 
-    /// Records the times of samples that are about to be stored, if write forwarding may already
-    /// have sent the samples of those times to another site. It then sends the late ones too.
-    /// Returns whether there are any.
+    /// Call it before `samples` are stored. Records the timestamps of those that are late for write
+    /// forwarding, which may already have sent their time range to another site, so that they are
+    /// sent too. Returns whether any sample is late.
     pub(super) fn expect_for_targets(&self, to: Destination, samples: &[Sample]) -> bool {
         let Some((mut late, closed_ns)) = self.late_for_targets(to, samples) else { return false };
         let now_ns = self.state.now_ns();

@@ -288,7 +288,8 @@ impl WindowManager {
         written.map_err(|error| std::io::Error::other(error.to_string()))?;
 
         if core == 0 {
-            // Core 0 has taken over the windows to recompute of cores that no longer exist.
+            // At startup, core 0 has loaded the files of cores that no longer exist. Its own file
+            // now has their contents, so remove them.
             for other in self.late_files().await? {
                 if other >= self.state.shared.shards.core_count {
                     file::remove(self.late_file(other)).await?;

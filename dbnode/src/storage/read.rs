@@ -271,7 +271,8 @@ impl Reads {
 
         if matched >= job.series_max && !job.cut {
             if details.is_some() {
-                // The caller rejects the query, with the counts of all cores.
+                // The series limit is exceeded, but return only the counts instead of an error. The
+                // caller rejects the query, and reports the total of all cores.
                 return Ok(SeriesRead { series: Vec::new(), warnings, details });
             }
             return Err(FetchError::Limit(format!(

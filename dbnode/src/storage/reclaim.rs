@@ -186,7 +186,8 @@ impl FlushManager {
         // A core with few series admits new series without a check: evicting its series would free
         // too little to make room.
         while size.count > 0 && !self.has_few_series() {
-            // A write that cannot wait may use the room that is left for writes in progress.
+            // New series must normally leave some memory free for other writes. A write that cannot
+            // wait, because an eviction is waiting for it to end, may use that memory.
             let may_wait = !self.awaits_writes();
             let room = if may_wait { memory.share(Share::WriteRoom) } else { 0 };
             if let Some(reservation) = memory.reserve_for_series(size.bytes_as_new(), room) {

@@ -55,7 +55,8 @@ impl DbNode {
                 closed_at = time::now();
                 self.retention.free_caches();
                 release_with_pool();
-                // Not awaited: this thread runs only while its CPU is idle.
+                // Do not await the release on the compaction thread. That thread has idle priority,
+                // and may not run for a long time.
                 let helper = &self.compactor.helper;
                 if helper.backlog() == 0 {
                     let released = helper.run(release_all);

@@ -94,7 +94,8 @@ impl Scrubber {
         }
     }
 
-    /// Reads a piece of a file. Returns false if the file is gone, corrupt or unreadable.
+    /// Verifies part number `piece` of a block file, and quarantines the file if it is corrupt.
+    /// Returns false if the file is gone, corrupt or unreadable.
     async fn scrub(&self, namespace: NamespaceId, name: BlockName, piece: u64) -> bool {
         // The file may have been compacted or have expired since.
         let Some(file) = self.listed(namespace, name) else { return false };
@@ -140,9 +141,10 @@ fn piece_count(name: &BlockName, bytes: u64) -> u64 {
     if name.is_stub() { 1 } else { bytes.div_ceil(BlockFile::CHECKED_PIECE_BYTES).max(1) }
 }
 
-/// The pieces of a file that are due within `window`, each with the total uptime at which it is
-/// due. The `count` pieces are spread evenly over `every`, from an offset that the hash of `file`
-/// decides. For example, with 4 pieces and 8 days, one piece is due every 2 days.
+/// The parts of a file (pieces) that are due for scrubbing within `window`, a range of the node's
+/// total uptime. Returns the uptime at which each is due, and its number. The `count` pieces are
+/// spread evenly over `every`, from an offset that the hash of `file` decides. For example, with 4
+/// pieces and 8 days, one piece is due every 2 days.
 fn due_pieces(
     file: impl Hash,
     count: u64,

@@ -115,7 +115,8 @@ impl Snapshotter {
         Ok(register::write_to(&dir.join("commitlog"), &register).await?)
     }
 
-    /// The files of a namespace that this core keeps and has to find on the disk.
+    /// The block files of a namespace that this core is responsible for, and that a snapshot must
+    /// therefore find on the disk.
     fn needed_files(&self, namespace: NamespaceId) -> BTreeSet<BlockName> {
         let stores = self.state.store.borrow();
         // Core 0 may be removing the files of a deleted namespace.

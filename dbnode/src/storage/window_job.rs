@@ -103,8 +103,9 @@ impl WindowManager {
             let Some(matchers) = selector else { break };
             builder.look = *pass;
             let range_ns = window_job.range_ns(config, *pass);
-            // The request includes the samples of the nodes that downsampled before (aggregators or
-            // storage nodes) only for the short lookback, so fetch them for the long one.
+            // After downsampling has moved between the aggregators and the storage nodes, earlier
+            // samples may be only on the nodes that did it before. The request includes their
+            // samples for the short lookback only, so fetch those for the long one here.
             let mut other_side = None;
             if is_alone && *pass == Lookback::Far {
                 let matchers = matchers.clone();

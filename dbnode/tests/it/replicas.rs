@@ -94,7 +94,8 @@ impl Replica {
         }
     }
 
-    /// What this replica has, for `other`.
+    /// Reads this replica's raw series, in the form in which the replica `other` merges them with
+    /// its own.
     async fn raw_for(&self, request: &ReadRaw, other: &Self) -> Arc<SecondReplica> {
         let mut responses = Vec::new();
         for core in &self.cores {
@@ -103,7 +104,8 @@ impl Replica {
         Arc::new(SecondReplica::new(responses, other.shards))
     }
 
-    /// The responses of all cores, which merge what `second` has.
+    /// The response of each core to `request`. If `second` is given, the cores merge that replica's
+    /// samples with their own.
     async fn fragments(
         &self,
         request: &EvaluateFragment,
@@ -262,7 +264,8 @@ fn rows(random: &mut Random) -> Vec<Row> {
 
             while ms < NOW_MS {
                 count += random.below(9);
-                // Some come a little later than their time, and then some share a millisecond.
+                // Some samples lie a fraction of a millisecond after their step. Below, half of
+                // those get a second sample in the same millisecond.
                 let late_ns = if random.below(20) == 0 { random.below(1_000_000) } else { 0 };
                 let is_histogram = name == "h" && random.below(30) > 0;
                 let bits = match random.below(60) {
@@ -288,7 +291,7 @@ fn rows(random: &mut Random) -> Vec<Row> {
                     rows.push(Row { ts_ns: again.ts_ns + 1, bits, histogram: None, ..again });
                 }
 
-                // There are holes, too.
+                // Sometimes leave a gap of 20 steps in the series.
                 ms += step_ms * if random.below(40) == 0 { 20 } else { 1 };
             }
         }
@@ -315,7 +318,7 @@ struct World {
 impl World {
     async fn start(random: &mut Random) -> Self {
         let mut raw = namespace(0, None, false);
-        // Older samples are there aggregated only.
+        // Samples older than 4 hours are served only by the aggregated namespace.
         raw.options.retention = Span::from_s(4 * 3600);
 
         let aggregated = namespace(2, Some(Span::from_ms(MINUTE_MS)), true);
@@ -414,7 +417,8 @@ fn shards_partition_a_result() {
             let parts: Vec<_> = sets.iter().map(one).collect();
             same(&query.execute(&parts).await, &wanted, &(&query, &sets));
 
-            // Each set has another primary.
+            // The two replicas alternate: for each set of shards, one evaluates the query and
+            // merges in the other's samples.
             let merged = sets.iter().enumerate().map(|(at, set)| {
                 let (replica, second) = if at % 2 == 0 { (a, b) } else { (b, a) };
                 Part { replica, shards: Some(Arc::clone(set)), second: Some(second) }

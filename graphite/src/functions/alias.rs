@@ -164,7 +164,8 @@ async fn by_nodes(call: &Call<'_>, parts: Vec<NodeOrTag>) -> Result<SeriesList> 
     Ok(list)
 }
 
-/// Reserves memory, since a generated name can consist of millions of dots.
+/// Splits `path` at its dots. Reserves memory for the list first, since a generated name can
+/// consist of millions of dots.
 fn split_nodes<'a>(call: &Call<'_>, path: &'a str) -> Result<Vec<&'a str>> {
     call.reserve(path.matches('.').count() * size_of::<&str>())?;
     Ok(path.split('.').collect())

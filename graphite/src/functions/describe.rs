@@ -73,7 +73,8 @@ fn describe_param(param: &Param) -> Value {
     let default = param.default.and_then(|default| match default {
         Literal::Bool(value) => Some(value.into()),
         Literal::Text(text) => Some(text.into()),
-        // JSON has no infinity, and an editor that omits the argument gets it all the same.
+        // JSON has no infinity, so list no default. If a query editor then omits the argument, the
+        // function still uses infinity.
         Literal::Number(number) if !number.is_finite() => None,
         Literal::Number(number) if number.fract() == 0.0 => Some((number as i64).into()),
         Literal::Number(number) => Some(number.into()),

@@ -179,7 +179,8 @@ async fn retain(
     Ok(SeriesList { series: kept, ..list })
 }
 
-/// Keeps the series whose reduced value compares to the argument `threshold`.
+/// Keeps the series for which `holds(value, threshold)` is true. The value is the series reduced by
+/// `reducer`, and `threshold` names the call's argument to compare it with.
 async fn compare(
     call: &Call<'_>,
     reducer: Reducer,
@@ -265,7 +266,8 @@ async fn average_outside_percentile(call: &Call<'_>) -> Result<SeriesList> {
 
 /// Like graphite-web, compares the values by their position, whatever their time.
 async fn remove_between_percentile(call: &Call<'_>) -> Result<SeriesList> {
-    /// Gathering a value and selecting two percentiles, in points.
+    /// The cost of gathering one value and selecting the two percentiles, in the unit of
+    /// `Call::work`: the work on one data point.
     const WORK_PER_VALUE: usize = 10;
 
     let list = call.input().await?;

@@ -104,15 +104,17 @@ impl Model {
         Ok((Self { history_ms, season_ms }, call.series_over("seriesList", range).await?))
     }
 
-    /// Replaces each value with `new(value, prediction, deviation)`, and removes the history. A
-    /// prediction is null after a null.
+    /// Runs the Holt-Winters model over `series`, and replaces each value with `new(value,
+    /// prediction, deviation)`. Then removes the history before the query's range, which only
+    /// trains the model. The prediction that follows a null value is null.
     fn run(
         self,
         call: &Call<'_>,
         series: &mut Series,
         new: impl Fn(f64, f64, f64) -> f64,
     ) -> Result<()> {
-        // For each step of a season, its distance from the level and its deviation.
+        // For each step of a season, `season` has its seasonal component (the offset from the
+        // smoothed level) and its deviation.
         let length = ((self.season_ms / series.step_ms) as usize).clamp(1, series.values.len() + 1);
         call.reserve(length * size_of::<(f64, f64)>())?;
 
@@ -160,7 +162,8 @@ impl Model {
             delta.map_or(prediction, |delta| prediction + delta * deviation)
         })?;
         if self.history_ms.is_none() {
-            // M3 counts whole steps from a week before the range.
+            // M3 counts its steps from one week before the range. If a week is no multiple of the
+            // step, its first timestamp is therefore earlier than the range by the remainder.
             series.start_ms = call.range.start_ms.saturating_sub(Unit::Week.ms() % series.step_ms);
         }
         Ok(())
@@ -181,7 +184,8 @@ async fn forecast(call: &Call<'_>) -> Result<SeriesList> {
     .await
 }
 
-/// The lower and the upper band of each series, which `name` names.
+/// The lower and the upper Holt-Winters confidence band of each series. `name` renames each result,
+/// given the band's function name.
 async fn bands(call: &Call<'_>, name: impl Fn(&mut Series, &str)) -> Result<SeriesList> {
     let (model, input) = Model::with_input(call).await?;
     let mut list = SeriesList { series: Vec::new(), is_sorted: input.is_sorted };
@@ -249,7 +253,8 @@ struct Line {
 }
 
 impl Line {
-    /// Sums of distances from the means stay accurate where sums of squared times would not.
+    /// Fits a line to the values of `series` by least squares; `None` with fewer than two values.
+    /// It sums distances from the means, since sums of squared times would lose precision.
     fn fit(series: &Series) -> Option<Self> {
         let points = || {
             let all = series.values.iter().enumerate();
@@ -297,7 +302,8 @@ async fn linear_regression(call: &Call<'_>) -> Result<SeriesList> {
         call.work(3 * series.values.len()).await?;
     }
 
-    // Two ranges can have different series, and then only the name says which belong together.
+    // The source range and the query's range can have different series. If their counts differ,
+    // pair each series with its fitted line by name instead of by position.
     if sources.len() != list.series.len() {
         let by_name: HashMap<&str, Option<Line>> =
             sources.iter().map(|series| series.name.as_str()).zip(lines).collect();

@@ -73,7 +73,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
     ),
 ];
 
-/// Puts the function into the name and the tags.
+/// Leaves the values unchanged, wraps the name of each series in the called function's name, and
+/// sets a tag of that name to 1.
 async fn mark(call: &Call<'_>) -> Result<SeriesList> {
     call.map_input(|series| {
         series.tags.set(call.name(), 1);

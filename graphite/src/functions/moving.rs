@@ -169,9 +169,12 @@ impl Size {
     }
 }
 
-/// The first argument from one window before the range, and the length of that window.
+/// Evaluates `seriesList` over the query's range, extended back by one moving window. Also returns
+/// the window's length in milliseconds.
 ///
-/// Most series have the step of storage, so assuming that one usually saves an evaluation.
+/// A window that is given in points depends on the step of the series, which is known only after
+/// the evaluation. So the step of storage is assumed, and the evaluation is repeated if that was
+/// wrong.
 async fn extended_input(call: &Call<'_>, size: Size) -> Result<(SeriesList, i64)> {
     let mut window_ms = size.ms(call.step_ms(call.range)?);
     window_ms = size.ms(call.step_ms(call.range.extended(window_ms))?);
@@ -215,7 +218,8 @@ async fn moving(call: &Call<'_>, function: &str, reducer: Reducer) -> Result<Ser
         let points = window_points(series, window_ms);
         let factor = factor.unwrap_or(series.x_files_factor);
         series.start_ms = series.time_ms(points);
-        // The last value is in no window.
+        // Each result covers the points before it, without its own. So the last value is in no
+        // window.
         series.values.pop();
         let window = Window { points, reducer, total: points, factor };
         window.slide(call, &mut series.values, &mut reserved_bytes).await?;
@@ -266,7 +270,8 @@ async fn exponential(call: &Call<'_>) -> Result<SeriesList> {
         series.start_ms = series.time_ms(points);
         series.values.drain(..points);
 
-        // M3 puts the initial average in the place of the first value, which it then ignores.
+        // As in M3, the first result is the average of the initial window. The input value at that
+        // position is ignored, and does not enter the moving average.
         series.values[0] = f64::NAN;
         replace(series, |value| {
             if value.is_nan() {

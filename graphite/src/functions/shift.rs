@@ -64,7 +64,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
     .differs("Points move by exactly the shift, even if that is not a whole number of steps."),
 ];
 
-/// The argument `name` with its sign, which is minus unless it has one.
+/// The text of the argument `name` with an explicit sign. Without one it gets a minus, so `1d`
+/// becomes `-1d`.
 fn signed(call: &Call<'_>, name: &str) -> String {
     let text = call.text(name);
     if text.trim_start().starts_with(['+', '-']) { text.to_owned() } else { format!("-{text}") }
@@ -99,7 +100,8 @@ async fn time_shift(call: &Call<'_>) -> Result<SeriesList> {
 
 async fn time_stack(call: &Call<'_>) -> Result<SeriesList> {
     let unit = signed(call, "timeShiftUnit");
-    // Unlike in M3's `timeShift`, the sign applies to all terms.
+    // The sign applies to all terms, so `-1d2h` is 26 hours back. That differs from M3's
+    // `timeShift`.
     let (sign, terms) = unit.trim_start().split_at(1);
     let unit_ms = time::parse_interval(terms)
         .map_err(|_| call.invalid("timeShiftUnit", Kind::Interval.expected()))?;

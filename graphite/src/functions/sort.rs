@@ -170,8 +170,9 @@ impl Order {
     }
 }
 
-/// The value by which M3 ranks a series and describes it in a legend. Unlike elsewhere, its
-/// standard deviation is that of a sample.
+/// Reduces `values` to the number by which M3 ranks a series and describes it in a legend. Unlike
+/// in other functions, the standard deviation is the sample standard deviation, which divides by n
+/// - 1.
 pub(super) fn statistic(reducer: Reducer, values: &[f64]) -> f64 {
     if reducer != Reducer::Stddev {
         return reducer.reduce(values);
@@ -183,7 +184,7 @@ pub(super) fn statistic(reducer: Reducer, values: &[f64]) -> f64 {
     if count == 1.0 { 0.0 } else { (squares / (count - 1.0)).sqrt() }
 }
 
-/// Stable. There is one key for each series.
+/// Sorts the series by `keys`, which has one key for each series. The sort is stable.
 async fn sort_by_keys<K>(
     list: SeriesList,
     keys: Vec<K>,

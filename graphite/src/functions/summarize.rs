@@ -196,7 +196,8 @@ fn aligned_start_ms(call: &Call<'_>) -> Result<i64> {
     let zone = &call.request().zone;
     let start_ms = call.range.start_ms;
     let text = call.text("alignTo");
-    // The parameter once was a boolean, which graphite-web now ignores. Editors put it in quotes.
+    // In older versions of graphite-web this parameter was a boolean, which it now ignores. Query
+    // editors send it as a string, so ignore `"true"` and `"false"` too.
     let is_boolean = ["true", "false"].iter().any(|word| text.eq_ignore_ascii_case(word));
     if is_boolean || matches!(call.value("alignTo"), Value::None | Value::Bool(_)) {
         return Ok(start_ms);
@@ -220,7 +221,8 @@ async fn smart_summarize(call: &Call<'_>) -> Result<SeriesList> {
     call.map(call.series_over("seriesList", range).await?, |series| {
         regroup(call, series, grid_from(series.start_ms, series, interval_ms)?, reducer)?;
         naming.apply(series);
-        // M3 edits the name that `summarize` gives, and keeps that as the path expression.
+        // As in M3, derive the name from the one that `summarize` would give. The path expression
+        // keeps the unedited `summarize` form.
         series.name = series.name.replacen("summarize", call.name(), 1).replacen(", true", "", 1);
         Ok(())
     })
@@ -274,8 +276,9 @@ async fn hitcount(call: &Call<'_>) -> Result<SeriesList> {
     .await
 }
 
-/// The index of the first value and the distance to the second, if the third follows at the same
-/// distance and has nulls on both sides.
+/// Detects values that recur at a fixed distance, with nulls in between. Returns the index of the
+/// first non-null value and its distance to the second. `None` unless a third follows at the same
+/// distance, with nulls on both sides.
 fn period(values: &[f64]) -> Option<(usize, usize)> {
     let mut present = (0..values.len()).filter(|index| !values[*index].is_nan());
     let first = present.next()?;

@@ -334,7 +334,8 @@ pub enum SyntaxView {
 }
 
 impl SyntaxView {
-    /// Whether the response has M3's format, without an envelope.
+    /// Whether the response has M3's format, without the `status` and `data` wrapper of Prometheus'
+    /// API.
     #[must_use]
     pub const fn is_m3s(self) -> bool {
         matches!(self, Self::Functions | Self::Threshold)

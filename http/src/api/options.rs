@@ -242,8 +242,8 @@ fn timeout(request: &Request, default: Duration) -> Result<Duration, ApiError> {
     Ok(read_timeout(text, duration::parse_any)?.min(TIMEOUT_MAX.max(default)))
 }
 
-/// Rejects a parameter `timeout` over [`TIMEOUT_MAX`]. M3's users know this error from range
-/// queries sent by GET; clients of Prometheus send theirs by POST.
+/// Rejects a GET range query whose parameter `timeout` exceeds [`TIMEOUT_MAX`], as M3 does. A POST,
+/// which clients of Prometheus use, is not rejected: its timeout is capped instead.
 pub fn check_timeout_as_m3(request: &Request) -> Result<(), ApiError> {
     match request.query.filled("timeout") {
         Some(text) if request.method == Method::Get && go_duration::parse(text).is_ok() => {
@@ -491,7 +491,8 @@ fn related_queries(request: &Request) -> Result<Option<i64>, ApiError> {
 
     let mut from_ms = i64::MAX;
     for pair in text.split(';') {
-        // As in M3, only Unix seconds can be written here: other forms have colons.
+        // As in M3, the times must be Unix seconds. An RFC 3339 time has colons, which separate
+        // start and end here.
         let Some((start, end)) = pair.split_once(':').filter(|(_, end)| !end.contains(':')) else {
             return Err(invalid(format!(
                 "expected colon-separated pair of start/end timestamps, but got {pair}"

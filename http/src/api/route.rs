@@ -67,7 +67,8 @@ pub enum Listener {
 }
 
 impl Listener {
-    /// HTTP/2 is only for gRPC, so browsers and Prometheus must not choose it.
+    /// The HTTP versions that this listener accepts, and which it prefers. HTTP/2 serves only gRPC,
+    /// so the API listener prefers HTTP/1, lest browsers and Prometheus choose HTTP/2.
     #[must_use]
     pub const fn protocols(self) -> Protocols {
         match self {
@@ -285,7 +286,8 @@ impl Api {
         Ok(Call::Admin(Box::new(admin::admin(route, target, caller, request))))
     }
 
-    /// Inflates and reads the form, then reads the options.
+    /// Decompresses the body and adds its form fields to the request's parameters, then parses the
+    /// query options.
     fn query_options(
         &self,
         request: &mut Request,
@@ -375,7 +377,8 @@ impl Api {
     }
 }
 
-/// Rejects extra labels and filters at the endpoints that cover all series.
+/// Validates the parameters that narrow a request to some series: extra labels and filters.
+/// Endpoints that always cover all series reject them.
 fn check_narrowing(kind: Kind, target: &Target<'_>, request: &Request) -> Result<(), ApiError> {
     // Skip this check for writes: a misspelled restriction exposes nothing there, and the sender
     // would drop the rejected samples.

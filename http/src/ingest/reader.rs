@@ -256,8 +256,8 @@ impl BodyReader {
         Relabeled::new(self.settings.fingerprints.as_ref()?, labels.as_bytes())
     }
 
-    /// Records whether the router knew all series of a body. If it often does not, the next bodies
-    /// are decoded with their labels straight away.
+    /// Records whether the write path could route all series of a body by their label hashes alone.
+    /// If that often fails, the next bodies are decoded with their labels straight away.
     pub fn note_known(&self, are_known: bool) {
         if are_known {
             self.known.succeeded();
@@ -279,7 +279,9 @@ impl BodyReader {
         None
     }
 
-    /// Records whether the router knew all series after [`Self::read_names`].
+    /// Records whether the write path could route all series from [`Self::read_names`] by their
+    /// hashes alone. If that often fails, the next bodies are decoded with their labels straight
+    /// away.
     pub fn note_names(&self, are_known: bool) {
         if are_known { self.names.succeeded() } else { self.names.failed() }
     }
@@ -408,7 +410,8 @@ impl BodyReader {
                 Encoding::Identity => Ok(Cow::Borrowed(body)),
                 encoding => encoding.unpack(body, limits.decoded_bytes.min(limit)).map(Cow::Owned),
             };
-            // A retry with a larger reservation would only decompress it again.
+            // The body exceeds the size that a core may decode. Give up at once: a retry with a
+            // larger memory reservation would only decompress it again and hit the same limit.
             let is_too_large = matches!(content, Err(FormatError::ContentTooLarge { .. }));
             if is_too_large && is_core_limit && limits.decoded_bytes >= limit {
                 return Ok(None);
@@ -466,10 +469,12 @@ impl BodyReader {
         self.limits.samples == CORE_LIMITS.samples
     }
 
-    /// Whether to decode a body again with a larger reservation, after it did not fit into `bytes`.
-    /// On a core, the body may really be over [`CORE_LIMITS`]. So there it is retried only if
-    /// memory is available; otherwise the retry would reject a body that a helper thread could
-    /// decode.
+    /// Whether to decode a body again with a larger memory reservation, after it did not fit into
+    /// `bytes`.
+    ///
+    /// On a core this requires that the memory is free. Otherwise the retry would fail with an
+    /// out-of-memory error, whereas the present too-large error hands the body to a helper thread,
+    /// which may still decode it.
     fn may_retry(&self, bytes: usize, batch: &WriteBatch) -> bool {
         let bytes_max = self.settings.body_decoded_bytes_max;
         let has_room =
@@ -595,7 +600,8 @@ fn hint_at_text_endpoints(mut error: ApiError, format: Format, body: &[u8]) -> A
     let is_remote_write =
         matches!(format, Format::RemoteWrite | Format::RemoteWriteZstd | Format::RemoteWrite2);
 
-    // Protobuf has control bytes in its first fields, and compression leaves those as they are.
+    // A real remote write never passes this test: protobuf has control bytes in its first fields,
+    // and compression leaves those as they are.
     let is_text = |byte: &u8| !byte.is_ascii_control() || byte.is_ascii_whitespace();
     if is_remote_write
         && error.kind == ErrorKind::Encoding

@@ -541,7 +541,8 @@ impl<H: Handler> Connection<'_, H> {
     fn compact(&mut self) {
         self.inbound.drain(..self.start);
         self.start = 0;
-        // A grown buffer is shrunk only once, since it then holds just the remaining bytes.
+        // Shrink only when little is left. With many pipelined requests in the buffer, it is then
+        // reallocated once, and not after each of them.
         if self.inbound.capacity() > SMALL_HEAD_BYTES && self.inbound.len() < READ_BYTES {
             self.inbound.shrink_to_fit();
         }
@@ -575,8 +576,8 @@ impl<H: Handler> Connection<'_, H> {
         Ok(())
     }
 
-    /// Sends a streamed response; returns whether another request may follow. The node's shutdown
-    /// gives it the drain deadline.
+    /// Sends a streamed response; returns whether another request may follow. If the node shuts
+    /// down, the response may continue until `drain_timeout` has passed, and is then cut off.
     async fn send_streamed(
         &self,
         mut response: Response,
@@ -646,8 +647,9 @@ impl<H: Handler> Connection<'_, H> {
         let mut sent = 0;
 
         while sent < bytes.len() {
-            // Bytes that only fill the kernel's buffers do not show that the client reads, so they
-            // earn it no time.
+            // The deadline for the whole write is fixed, and progress does not extend it. Written
+            // bytes may only have filled the kernel's buffers, so they do not show that the client
+            // reads.
             let whole = limits.write_timeout.max(limits.body_timeout);
             let span = begun.plus(whole).since(time::now()).min(pause_max);
 

@@ -178,7 +178,9 @@ impl<H: Handler> Client<'_, H> {
         Ok(Some(piece))
     }
 
-    /// Awaits a step during which the call takes no bytes from its stream.
+    /// Awaits `step`, such as a login or a wait for memory, during which the gRPC call reads
+    /// nothing from its stream. Its unread bytes take memory meanwhile, so this fails with a 503 if
+    /// too many calls are waiting already.
     async fn wait<T>(
         &self,
         step: impl Future<Output = Result<T, Response>>,

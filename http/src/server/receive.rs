@@ -33,7 +33,8 @@ pub(super) fn grow_head(
         return true;
     }
 
-    // The old buffer is freed only after its bytes are copied to the new one.
+    // Reserve the whole new size, not just the growth: the old buffer is freed only after its bytes
+    // are copied to the new one.
     let whole = buffer.len() + room;
     if whole > small && !reservation.extend(whole as u64) {
         return false;
@@ -45,7 +46,8 @@ pub(super) fn grow_head(
 }
 
 impl<H: Handler> ServerState<H> {
-    /// Lets the handler reject a request before its body is read, which is the inner error.
+    /// Lets the handler authenticate and authorize a request before its body is read. The inner
+    /// error is the handler's rejection. The outer one is the response after a panic or a shutdown.
     pub(super) async fn admit_head(
         &self,
         request: &mut Request,
@@ -65,7 +67,9 @@ impl<H: Handler> ServerState<H> {
         }
     }
 
-    /// Waits until the client has few enough other transfers.
+    /// Waits until the handler admits a body of about `bytes`, which it does once the client has
+    /// few enough other transfers in progress. After [`WAIT_MAX`], the error is a response that
+    /// asks for a retry.
     pub(super) async fn admit_body(
         &self,
         request: &Request,

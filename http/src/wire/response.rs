@@ -159,7 +159,8 @@ impl ResponseReader {
         let mut lengths = all("content-length");
         lengths.dedup();
 
-        // Old JMX exporters send both. Such a connection is not reused (RFC 9112, section 6.1).
+        // Old JMX exporters send both `Transfer-Encoding` and `Content-Length`. Such a connection
+        // is not reused (RFC 9112, section 6.1).
         let has_both = !codings.is_empty() && !lengths.is_empty();
         let is_persistent = !is_1_0 || has("connection", "keep-alive");
         self.keep_alive = is_persistent && !has("connection", "close") && !has_both;
@@ -263,7 +264,8 @@ impl Gzip {
         Self { stream, input: Vec::new(), is_complete: false }
     }
 
-    /// Appends one piece. If it appends nothing, it has used up its input.
+    /// Decompresses some of the input and appends it to `out`. If nothing is appended, the input is
+    /// used up.
     fn inflate(&mut self, out: &mut Vec<u8>) -> Result<(), ResponseError> {
         let len = out.len();
         while !self.is_complete || !self.input.is_empty() {

@@ -52,9 +52,9 @@ impl Compactor {
         goes_on
     }
 
-    /// Rewrites a file that several blocks were merged into without its deleted samples, once the
-    /// first of these blocks is past retention. Had the blocks not been merged, that block would
-    /// now be removed with its deleted samples.
+    /// Purges deleted samples from a file that holds several merged blocks, by rewriting it, once
+    /// its first block is past retention. Without the merge, that block's file would now be
+    /// removed, and its deleted samples with it.
     #[boxed]
     pub(super) async fn purge_expiring_period(&self, namespace: NamespaceId) {
         let due = || self.state.with(namespace, |store| self.expiring_period(store)).flatten();

@@ -61,8 +61,9 @@ impl SeriesReader<'_> {
             }
         }
 
-        // Sort again: a raw sample without an interval that lies exactly at the end of a window
-        // counts for the next window. Values with the same timestamp are added up.
+        // Sort by timestamp again. A raw sample without an interval that lies exactly at the end of
+        // a window counts for the next window, so it may be out of order. Values with the same
+        // timestamp are then added up.
         chosen.sort_by_key(|one| one.time_ms);
         for same in chosen.chunk_by(|a, b| a.time_ms == b.time_ms) {
             let Delta { time_ms, resolution_ms, .. } = same[0];
@@ -133,8 +134,9 @@ fn deltas_in(part: &NamespacePart<'_>, resolution_ms: i64) -> impl Iterator<Item
     })
 }
 
-/// Combines the `finer` deltas with coarser `windows`. A window replaces the finer deltas in it if
-/// there are none, or if its sum is larger than theirs.
+/// Combines the `finer` deltas with the sums of coarser `windows`. A window's sum replaces the
+/// finer deltas in that window if there are none, or if it is larger than their sum, which means
+/// that some of them have expired.
 fn add_windows(mut finer: &[Delta], windows: impl Iterator<Item = Delta>) -> Vec<Delta> {
     let mut chosen = Vec::with_capacity(finer.len());
     let mut take_before = |end_ms: i64| {

@@ -15,8 +15,8 @@ use crate::message::{Method, Request};
 impl Api {
     /// Rewrites the path of `request` to the form in which the route tables list its endpoint.
     pub fn rewrite(&self, listener: Listener, request: &mut Request) {
-        // The metrics listener takes the prefix too: a scrape job that was set up for Prometheus
-        // has it in its path.
+        // The metrics listener also accepts paths below the route prefix: a scrape job that was set
+        // up for Prometheus has that prefix in its path.
         if !matches!(listener, Listener::Api | Listener::Metrics) {
             return;
         }
@@ -28,8 +28,9 @@ impl Api {
             request.path.drain(..prefix.len());
         }
 
-        // These paths are pages in Prometheus, but also endpoints of InfluxDB and of the
-        // aggregator, which `/routes` lists. So they cannot be in the table as pages.
+        // `/query` and `/status` are pages of Prometheus' UI, but also endpoints of InfluxDB and of
+        // the aggregator. The route table has them as those endpoints, so requests for the pages
+        // are mapped to the UI's `/graph` here.
         let is_page = match request.path.as_str() {
             "/query" => wants_page(request),
             "/status" => is_read(request),
@@ -72,7 +73,8 @@ const fn is_read(request: &Request) -> bool {
     matches!(request.method, Method::Get | Method::Head)
 }
 
-/// Whether a request for `/query` is for Prometheus' page. InfluxDB's clients send a statement.
+/// Whether a request for `/query` wants the web UI's query page, as in Prometheus, and not
+/// InfluxDB's endpoint of the same path. InfluxDB's clients send a statement in `q`.
 fn wants_page(request: &Request) -> bool {
     let is_browser = request.headers.get("accept").is_some_and(|types| types.contains("text/html"));
     let is_link = request.query.get("g0.expr").is_some();

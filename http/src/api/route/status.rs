@@ -207,7 +207,8 @@ impl Api {
                 let mut options = self.query_options(request, None, LimitParam::Fetch)?;
                 Ok(Call::Status(StatusCall::Blocks { storage: options.storage.pop() }))
             }
-            // A node that serves requests has replayed its commit log.
+            // The replay is reported as finished: by the time that a node serves requests, it has
+            // replayed its commit log.
             StatusEndpoint::Replay => data("{\"min\":0,\"max\":0,\"current\":0}"),
             StatusEndpoint::ActiveQueries
             | StatusEndpoint::TopQueries

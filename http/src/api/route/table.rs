@@ -200,7 +200,8 @@ const fn entry(
     Entry { path, methods, permission, kind, prefixed: false }
 }
 
-/// A route that clients of Prometheus use, whose server may have a prefix.
+/// A route that also exists below the prefixes `/prometheus` and `/m3query`, which clients of
+/// Prometheus may have in their server URL.
 const fn prefixed(
     path: &'static str,
     methods: Methods,

@@ -13,8 +13,9 @@ use m3_formats::influx::Precision;
 use m3_formats::{Encoding, Format, json_write, prometheus_text};
 use m3_metric::Timestamp;
 
-/// The response format of a write whose body has not arrived; `None` for other requests. Clients
-/// treat a 4xx as final, so a write must not get one for a temporary failure.
+/// If `request` is a write, the format of its protocol's responses; otherwise `None`. It lets the
+/// server report a temporary failure before the body has arrived, with a status that the client
+/// retries. After a 4xx the client would drop its samples.
 #[must_use]
 pub fn write_format(request: &Request) -> Option<ReplyFormat> {
     let (kind, target) = lookup::find(Listener::Api, &request.path, Method::Post).ok()?;
@@ -144,7 +145,8 @@ impl Api {
         write(Format::PrometheusText, encoding_of(&request.headers)?, request, now)
     }
 
-    /// The call for each piece of an import, which is passed on as a remote write.
+    /// The write call for an import. The import's body is converted in batches, each of which is
+    /// stored as an uncompressed remote write.
     pub(super) fn import(request: &Request, now: Timestamp) -> Result<Call, ApiError> {
         write(Format::RemoteWrite, Encoding::Identity, request, now)
     }
@@ -184,9 +186,10 @@ impl Api {
         let mut call = write_call(format, encoding_of(&request.headers)?, request, now)?;
         call.options.is_native_otlp = is_native;
 
-        // Replicas that use Micrometer send equal resources and times, and sometimes equal counts,
-        // which would look like retries. Micrometer never retries. Its older versions send the
-        // JDK's default user agent, which no retrying SDK does.
+        // Several instances of an application that uses Micrometer can send the same resource,
+        // timestamp and count, which would be mistaken for a retry and stored only once. Micrometer
+        // never retries, so recognize it by its user agent. Its older versions send the JDK's
+        // default one, which no SDK with retries does.
         let agent = request.headers.get("user-agent").unwrap_or_default();
         call.options.is_never_retried =
             agent.starts_with("Micrometer") || agent.starts_with("Java/");
