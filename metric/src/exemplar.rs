@@ -101,8 +101,9 @@ impl ExemplarBatch {
     }
 
     /// Counts `bytes` toward the request's limit on exemplar memory, for an exemplar that is
-    /// skipped because its series has invalid labels. So the limit also bounds the time spent on
-    /// parsing such labels.
+    /// skipped because its series has invalid labels.
+    ///
+    /// So the limit also bounds the time spent on parsing such labels.
     pub const fn leave_out(&mut self, bytes: usize) {
         self.bytes = self.bytes.saturating_add(bytes);
     }

@@ -259,9 +259,10 @@ pub fn encode(ms: i64, histogram: &Histogram, out: &mut Vec<u8>) {
     }
 }
 
-/// Encodes the positive or the negative buckets of a histogram. The spans go into field `number`.
-/// The counts go into field `number + 1` as deltas if `is_integral`, or else into field `number +
-/// 2` as floats.
+/// Encodes the positive or the negative buckets of a histogram.
+///
+/// The spans go into field `number`. The counts go into field `number + 1` as deltas if
+/// `is_integral`, or else into field `number + 2` as floats.
 pub fn put_side(out: &mut Vec<u8>, number: u64, side: &Buckets, is_integral: bool) {
     let mut next = 0_i64;
     for span in side.chunk_by(|a, b| a.0.checked_add(1) == Some(b.0)) {
