@@ -42,7 +42,8 @@ impl IndexedRule {
     }
 
     /// Whether this rule is `producer` itself, or comes after it in the same group and reads its
-    /// metric by name. The group's evaluation tracks such dependencies without the index.
+    /// metric by name. A group runs its rules in order, so it handles such a dependency itself, and
+    /// needs no help from the index of dependencies between rules.
     pub(crate) fn follows(&self, producer: &Self) -> bool {
         let is_named =
             || self.rule().inputs.names().any(|name| name == producer.rule().source.name);

@@ -147,8 +147,9 @@ impl Charge {
     }
 
     /// Reserves `more` bytes if they fit into the tenant's memory limit and the node's free memory.
-    /// Zero bytes always do, so that a tenant above its limit can still have an empty query result,
-    /// which resolves its alerts.
+    ///
+    /// Reserving zero bytes always succeeds. So even for a tenant above its limit, a rule can have
+    /// an empty query result, which resolves the rule's alerts.
     pub fn grow(&mut self, more: usize) -> Result<(), NoMemory> {
         if more == 0 {
             return Ok(());
@@ -175,7 +176,7 @@ impl Charge {
     /// Sets the reserved memory to `bytes` without checking the tenant's limit. It is for memory
     /// that is already allocated.
     pub(crate) fn set(&mut self, bytes: usize) {
-        // The counters wrap, so this also subtracts.
+        // If the reservation shrinks, `change` wraps around, and adding it lowers the counters.
         let change = bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes));
         if change != 0 {
             self.account.bytes.fetch_add(change, Relaxed);

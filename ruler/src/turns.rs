@@ -161,9 +161,10 @@ impl Turns {
         let mut missed = Missed::default();
         missed.add_skipped(restored.missed_ms);
 
-        // Restoring has delayed the pending alerts by the gap in evaluations. The node that had the
-        // group before may be only cut off from the cluster and still running, and would then fire
-        // them sooner than this node.
+        // Time without evaluations does not count toward an alert's `for`, so restoring has
+        // postponed the pending alerts by the gap. But the node that evaluated the group before may
+        // still be running, cut off from the cluster. It would fire those alerts sooner than this
+        // node, so the first evaluations check for that.
         let has_gap = previous_ms - completed_ms > around.grid.interval_ms();
         let may_overlap = has_gap && restored.alerts > 0 && around.is_cluster;
         Self {
@@ -280,8 +281,9 @@ impl Turns {
             self.missed.turns_ms.retain(|ms| *ms <= now_ms);
         }
 
-        // Just after a start, a query with its offset reads only times before the start. So waiting
-        // up to that long for service discovery delays no result about new scrapes.
+        // After a start, rules wait for the service discovery of scrape targets. The wait may be
+        // about as long as the query offset: until then, queries read only times before the start,
+        // so they could not see new scrapes anyway.
         let discovery_wait_ms =
             around.query_offset_ms.clamp(DISCOVERY_WAIT_MS_MIN, DISCOVERY_WAIT_MS_MAX);
         if around.is_edited {
@@ -354,8 +356,9 @@ impl Turns {
     }
 
     fn check_leadership(&mut self, turn_ms: i64, around: &Surroundings) -> (Phase, Action) {
-        // An evaluation that only waits for its inputs runs no query, and so would not notice an
-        // outage. The node's own record of interruptions is checked instead.
+        // If the node has had an outage since this evaluation became due, another node may have
+        // taken over the group. A group that was only waiting ran no query that could have failed,
+        // so the node's own record of its last outage is checked.
         if around.interrupted_ms >= turn_ms {
             self.expect_other_leader(around);
         }
@@ -420,8 +423,9 @@ impl Turns {
     }
 
     fn check_inputs(&mut self, turn_ms: i64, around: &Surroundings) -> (Phase, Action) {
-        // If the group's state could not be read from storage, every rule will fail with that
-        // error, so there is no point in waiting for the results of other groups.
+        // `Unverified` here means that reading the group's state from storage has failed. Every
+        // rule will then fail with that error, so there is no point in waiting for the results of
+        // other groups.
         let is_unverified = matches!(self.leadership, Leadership::Unverified { .. });
         if is_unverified || self.awaited(around).is_some() {
             return self.evaluate(turn_ms, false, around);

@@ -70,7 +70,8 @@ impl Bucket {
         self.location.actions.base_url().origin().ascii_serialization()
     }
 
-    /// The time by the storage's clock, on which all of its clients agree.
+    /// The current time by the object storage's clock, as estimated from its responses. Unlike the
+    /// local clock, it is the same for all clients of the bucket.
     pub fn now_ns(&self) -> i64 {
         time::wall_ns().saturating_add(self.ahead_ns.load(Ordering::Relaxed))
     }

@@ -120,7 +120,8 @@ impl Client {
         .await
     }
 
-    /// Reads a range of an object. The result is shorter if the object is.
+    /// Reads a byte range of an object. Returns fewer bytes if the object ends before the range
+    /// does.
     #[boxed]
     pub async fn get_range(
         &self,
@@ -145,7 +146,8 @@ impl Client {
                 return None;
             }
             self.stats.borrow_mut().hedges += 1;
-            // The deadline is now, so the second request is not retried if it is throttled.
+            // This hedged request duplicates a slow first one. Its deadline for retries is now, so
+            // it is not retried if the storage throttles it.
             Box::pin(read(RetryPolicy::QUERY.until(Some(time::now())))).await.ok()
         };
 

@@ -33,8 +33,9 @@ pub(super) struct Missed {
 }
 
 impl Missed {
-    /// Queues missed evaluations for backfilling. All queued evaluations, including those queued
-    /// before, then count as missed by all rules because of an outage.
+    /// Queues missed evaluations for backfilling. It also marks the whole queue, including earlier
+    /// entries, as skipped in an outage, which means that none of the group's rules ran at those
+    /// times.
     pub(super) fn add_skipped(&mut self, turns_ms: impl IntoIterator<Item = i64>) {
         self.turns_ms.extend(turns_ms);
         self.skipped_ms = self.turns_ms.last().copied();
@@ -43,8 +44,9 @@ impl Missed {
     /// The first evaluation that all rules have missed in an outage, and that is not backfilled
     /// yet. Groups that read this group's results wait for it.
     pub(super) fn first_skipped_ms(&self, next_ms: i64) -> Option<i64> {
-        // A group that needs its whole interval to evaluate never has time to backfill. So the
-        // groups that read its results stop waiting for an outage that is long past.
+        // An outage that ended `INPUT_WAIT_MS_MAX` ago or more is no longer reported. A group that
+        // needs its whole interval to evaluate never has time to backfill, and the groups that read
+        // its results would otherwise wait forever.
         let last_ms = self.skipped_ms.filter(|ms| next_ms - ms < INPUT_WAIT_MS_MAX)?;
         self.turns_ms.range(self.partly_filled_ms + 1..).next().copied().filter(|ms| *ms <= last_ms)
     }

@@ -49,7 +49,7 @@ pub enum Sample {
 /// `None` is a gap.
 pub type Item = Option<Sample>;
 
-/// How an item counts against [`VALUES_MAX`].
+/// How many values `item` counts as toward the limit [`VALUES_MAX`].
 pub(super) fn weight(item: &Item) -> usize {
     if let Some(Sample::Histogram(histogram, _)) = item { histogram.weight() } else { 1 }
 }
@@ -183,7 +183,8 @@ fn parse_run(word: &str) -> Result<Run, NotationError> {
     Ok(Run { item: Some(first), step, count: times.unwrap_or(0).saturating_add(1) })
 }
 
-/// Reads the part between the double braces. The flag says whether the reset hint is given.
+/// Parses a native histogram in promtool's notation `{{count:1 sum:2}}`, given without the braces.
+/// The returned flag says whether the text sets `counter_reset_hint`.
 fn parse_histogram(text: &str) -> Result<(Histogram, bool), NotationError> {
     let mut fields = Fields(BTreeMap::new());
     let mut rest = text.trim_start();
@@ -246,7 +247,8 @@ impl Fields<'_> {
     }
 }
 
-/// Adds `sign` times `more`, whose buckets must be as fine or finer.
+/// Adds the histogram `more`, multiplied by `sign`, to `sum`. Fails if the buckets of `more` are
+/// coarser than those of `sum`, or have other custom bounds.
 fn add(sum: &mut Histogram, more: &Histogram, sign: f64) -> Result<(), NotationError> {
     let halvings = i32::from(more.schema) - i32::from(sum.schema);
     if !(0..32).contains(&halvings) || sum.bounds != more.bounds {
@@ -273,7 +275,8 @@ fn add(sum: &mut Histogram, more: &Histogram, sign: f64) -> Result<(), NotationE
     Ok(())
 }
 
-/// A histogram in this notation. Different histograms have different texts.
+/// Formats a histogram in promtool's notation, such as `{{count:1 sum:2}}`. Different histograms
+/// give different texts.
 pub(super) fn format_histogram(histogram: &Histogram) -> String {
     let numbers = [
         ("schema", f64::from(histogram.schema)),

@@ -126,8 +126,8 @@ impl Provider {
         self.source.name()
     }
 
-    /// Whether the source of the credentials may have a new key before the current key expires, so
-    /// that a denied request is worth another fetch.
+    /// Whether the source may replace the access key before it expires. If so, a denied request is
+    /// a reason to fetch the credentials again.
     pub(crate) const fn may_rotate(&self) -> bool {
         matches!(self.source, Source::Profile(..) | Source::Process(_) | Source::AssumedRole(..))
     }
@@ -267,7 +267,8 @@ fn read_token(file: &Path) -> Result<String, Failure> {
     Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
 }
 
-/// Runs a `credential_process` and returns its output, which is small enough to wait in the pipe.
+/// Runs the `credential_process` of an AWS profile, and returns its standard output. The output is
+/// read only after the program exits, which works because it fits into the pipe's buffer.
 fn run(command: &str) -> Result<String, Failure> {
     let failed = |error: std::io::Error| Failure::permanent(&error);
     let mut shell = Command::new("sh");

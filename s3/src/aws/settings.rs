@@ -173,7 +173,7 @@ impl<'a> Settings<'a> {
     }
 }
 
-/// An address with `http` or `https`, and a host.
+/// Parses a URL. Fails unless it has the scheme `http` or `https`, and a host.
 pub(super) fn parse_url(text: &str) -> Result<Uri, RequestError> {
     let is_http = |url: &Uri| matches!(url.scheme_str(), Some("http" | "https"));
     text.parse()

@@ -121,7 +121,8 @@ impl BlockingUpload<'_> {
         self.step(async |upload: &mut Multipart<'_>| upload.abort().await);
     }
 
-    /// Lends the state of the upload to the client's thread.
+    /// Runs `work` on the client's thread, and waits for it. The state of the multipart upload
+    /// moves to that thread and back.
     fn step<T: Send + 'static>(
         &mut self,
         work: impl AsyncFnOnce(&mut Multipart<'_>) -> T + Send + 'static,

@@ -52,8 +52,8 @@ impl RetryPolicy {
         Self { retries, silence_max, is_logged: false, deadline: None }
     }
 
-    /// With a longer timeout for completing a multipart upload: some storages send nothing while
-    /// they join the parts.
+    /// This policy with a longer timeout, for the request that completes a multipart upload. Some
+    /// storages send nothing while they join the parts.
     pub(super) const fn for_completion(self) -> Self {
         Self { silence_max: Duration::from_secs(300), ..self }
     }
@@ -72,7 +72,8 @@ pub(super) struct Signing<'a> {
 }
 
 impl Client {
-    /// Sends a request that no query waits for, with retries. `read` interprets its response.
+    /// Sends a request of background work, which can be retried more patiently than a query's.
+    /// `read` interprets the response.
     pub(super) async fn send<T>(
         &self,
         request: &Request<'_>,
@@ -174,7 +175,8 @@ impl Client {
             return self.bucket.explain(failure, &used);
         }
 
-        // `explain` then fetches new credentials, which blocks, so it runs on another thread.
+        // For this failure `Bucket::explain` fetches new credentials. That blocks, so it runs on
+        // another thread.
         let _one = self.fetching.acquire(1).await;
         self.credentials.take();
         let bucket = Arc::clone(&self.bucket);

@@ -34,7 +34,7 @@ pub(crate) struct Listing<'a> {
 }
 
 impl<'a> Listing<'a> {
-    /// Of the objects below `folder`, at any depth.
+    /// Starts a listing of the objects below `folder`, at any depth.
     pub(crate) fn deep(location: &'a Location, folder: &str) -> Self {
         Self {
             location,
@@ -48,7 +48,7 @@ impl<'a> Listing<'a> {
         }
     }
 
-    /// Of the objects and folders directly in `folder`.
+    /// Starts a listing of the objects and folders directly in `folder`.
     pub(crate) fn shallow(location: &'a Location, folder: &str) -> Self {
         Self { is_shallow: true, ..Self::deep(location, folder) }
     }
@@ -64,8 +64,9 @@ impl<'a> Listing<'a> {
         (!self.is_complete).then_some(request)
     }
 
-    /// Adds a page. One that is truncated and names no next page fails, since claims would be
-    /// overlooked if it passed for the last.
+    /// Adds a page of the listing. A page that is marked as truncated but has no continuation token
+    /// is an error. If it were taken for the last page, garbage collection could overlook the files
+    /// that list the objects in use, and delete those objects.
     pub(crate) fn add_page(&mut self, response: &Response) -> Result<(), Failure> {
         let page = ListObjectsV2::parse_response(&in_amazon_namespace(&response.text())).map_err(
             |error| {
@@ -101,7 +102,8 @@ impl<'a> Listing<'a> {
     }
 }
 
-/// The parser takes only Amazon's XML namespace. Google has another one, and some storages none.
+/// Rewrites a listing's root element to have Amazon's XML namespace, the only one that the parser
+/// accepts. Google uses another namespace, and some storages use none.
 fn in_amazon_namespace(document: &str) -> String {
     let root = document.split_once("<ListBucketResult");
     match root.and_then(|(_, rest)| rest.split_once('>')) {

@@ -33,7 +33,8 @@ impl Parts {
         Ok(Self::new(name, &id))
     }
 
-    /// All parts but the last must have at least 5 MiB.
+    /// Builds the request that uploads the next `part` of a multipart upload. All parts but the
+    /// last must have at least 5 MiB.
     pub(crate) fn send<'b>(
         &self,
         location: &Location,
@@ -71,8 +72,8 @@ impl Parts {
         }
     }
 
-    /// The storage sends the status 200 before it begins, so only the body says whether the
-    /// completion has succeeded.
+    /// Checks the response to the request that completes a multipart upload. The storage sends the
+    /// status 200 before it joins the parts, so only the body says whether that has succeeded.
     pub(crate) fn completed(response: &Response) -> Result<(), Failure> {
         let text = response.text();
         if text.contains("<Error") {
@@ -84,7 +85,7 @@ impl Parts {
         Ok(())
     }
 
-    /// Frees the parts that were sent.
+    /// Builds the request that aborts the multipart upload, so that the storage deletes its parts.
     pub(crate) fn abort(&self, location: &Location) -> Request<'static> {
         let query = vec![("uploadId", self.id.clone())];
         Request { query, ..Request::new(location, Operation::Delete, &self.name) }
