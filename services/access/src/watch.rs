@@ -91,7 +91,7 @@ impl WebFile {
         self.tls.clone()
     }
 
-    /// The key for hashing cached logins.
+    /// The random key with which logins are hashed before they are cached.
     pub const fn key(&self) -> [u8; 32] {
         self.key.0
     }

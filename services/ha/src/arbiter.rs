@@ -137,13 +137,13 @@ impl Arbiter {
         }
     }
 
-    /// Whether this node cannot record elections at the moment.
+    /// Whether this node currently cannot write the elections of HA pairs to the KV store.
     #[must_use]
     pub const fn is_down(&self) -> bool {
         self.is_down.get()
     }
 
-    /// How often this node has recorded that a pair has another leader.
+    /// How many failovers this node has recorded, that is, changes of an HA pair's elected replica.
     #[must_use]
     pub const fn failovers(&self) -> u64 {
         self.failovers.get()
@@ -164,7 +164,8 @@ impl Arbiter {
             }));
         let pairs = self.pairs.borrow();
 
-        // The copy is behind while other nodes record for this one.
+        // While this node cannot reach etcd, its cached copy of etcd is outdated. Other nodes then
+        // write elections on its behalf, and their responses, kept in `known`, may be newer.
         for (key, pair) in pairs.iter().filter(|_| self.is_down.get()) {
             pair.learn(all.remove(&**key));
             all.extend(pair.known.borrow().clone().map(|known| (&**key, known)));
@@ -173,7 +174,8 @@ impl Arbiter {
         all.into_values().collect()
     }
 
-    /// The key of a pair and its state.
+    /// The KV store key of the HA pair with these `labels`, and the pair's state in memory, which
+    /// is created if necessary.
     fn pair(&self, labels: &BTreeMap<String, String>) -> (Arc<str>, Rc<Pair>) {
         let digest = Sha256::digest(serde_json::to_vec(labels).expect("texts are JSON"));
         let hash = u128::from_be_bytes(*digest.first_chunk().expect("a digest has 32 bytes"));
@@ -190,7 +192,8 @@ impl Arbiter {
         (key, pair)
     }
 
-    /// Decides the claim of one of this node's cores. `ask_others` passes it to other nodes.
+    /// Decides an HA replica's request to be elected, which a core of this node has passed on. If
+    /// this node cannot reach the KV store, `ask_others` sends the request to other nodes.
     pub async fn decide(
         &self,
         request: &Request,
@@ -209,11 +212,13 @@ impl Arbiter {
         Decision::Unrecorded(Some(known.hold(&request.claim, self.timing)))
     }
 
-    /// Decides the claim of a node that cannot reach the store.
+    /// Decides an HA replica's request to be elected, on behalf of another node that cannot reach
+    /// the KV store.
     #[boxed]
     pub async fn decide_for_other(&self, request: &Request) -> Decision {
         let (key, pair) = self.pair(&request.pair);
-        // Without a turn: its holder may be waiting for the node that asks.
+        // The pair's lock (`turn`) is not taken, to avoid a deadlock: the task that holds it may
+        // itself be waiting for the node that has sent this request.
         self.record((&key, &pair), request).await
     }
 
@@ -244,7 +249,9 @@ impl Arbiter {
         decided.unwrap_or_else(|| Decision::Unrecorded(pair.known.borrow().clone()))
     }
 
-    /// Decides a claim by what this node knows, or else in the store.
+    /// Decides an HA replica's request to be elected. If the election that this node knows needs no
+    /// change, that is the answer. Otherwise the election is updated in the KV store, and the
+    /// result is `Unrecorded` if that fails.
     async fn record(&self, (key, pair): (&str, &Pair), request: &Request) -> Decision {
         if let Ok(Ok(Some(stored))) = time::timeout(ETCD_WITHIN, self.copy().get(key)).await {
             pair.learn(Election::decode(&stored.value));
@@ -252,7 +259,9 @@ impl Arbiter {
 
         let claim = &request.claim;
         if let Some(known) = &*pair.known.borrow() {
-            // A marker claims nothing, but its time may be the replica's in a newer election.
+            // A staleness marker does not get a replica elected. But if the known election covers
+            // no replica at the marker's time, a newer one may have elected this replica for it, so
+            // the KV store must be asked.
             let has_marker = claim.marker_ms.is_none_or(|time| known.term_at(time).is_some());
             if has_marker && known.grant(claim, self.timing).is_none() {
                 return Decision::Recorded(known.clone());
@@ -263,7 +272,8 @@ impl Arbiter {
 
         if !self.is_down.get() {
             let changed = self.change((key, pair), request);
-            // The node's own disk may be slow, but it answers.
+            // The timeout applies only to etcd. Without a `copy`, the store is a local file, which
+            // may be slow but always responds.
             let changed = match self.store.copy {
                 Some(_) => time::timeout(ETCD_WITHIN, changed).await.ok(),
                 None => Some(changed.await),
@@ -291,7 +301,8 @@ impl Arbiter {
         let Request { claim, tenant, .. } = request;
         for _ in 0..CAS_ATTEMPTS_MAX {
             let stored = self.store.kv.get(key).await?;
-            // An etcd that has lost the election gets it back from the nodes.
+            // If etcd has lost the election, the version that this node remembers is used, and so
+            // the next change writes it back.
             let found = stored.as_ref().and_then(|stored| Election::decode(&stored.value));
             let before =
                 found.or_else(|| pair.known.borrow().clone()).unwrap_or_else(|| Election {
@@ -336,7 +347,9 @@ impl Arbiter {
         Ok(Decision::Postponed)
     }
 
-    /// Forgets a silent pair if a new one is over a limit. Returns the limit if there is none.
+    /// Makes room for a new HA pair. If the limit on pairs is reached, it deletes the pair that has
+    /// been inactive longest, provided that is over [`SILENCE_MS_MAX`]. Returns `None` if there is
+    /// room now, and otherwise the rejection that names the limit.
     async fn make_room(&self, key: &str, request: &Request) -> Result<Option<Decision>, Error> {
         let listed = self.copy().list(&self.store.prefix).await?;
         let others = listed.iter().filter(|(other, _)| other != key);
@@ -364,8 +377,11 @@ impl Arbiter {
         Ok((!self.store.kv.txn(vec![when], vec![then]).await?.is_done).then_some(full))
     }
 
-    /// Tries the store again, records overruns and frees memory. Call it every [`RETRY_EVERY`],
-    /// with the reason if the node does not see the changes of etcd.
+    /// Does the periodic work for the elections of HA pairs. Call it every [`RETRY_EVERY`].
+    ///
+    /// It checks whether a failed KV store is back, records the times for which elected replicas
+    /// were kept elected during the failure (overruns), and forgets inactive pairs. `sync_error`
+    /// says why the node is not receiving etcd's changes, if that is so.
     pub async fn tick(
         &self,
         sync_error: Option<Error>,

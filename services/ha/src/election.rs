@@ -52,7 +52,8 @@ impl Timing {
         self.timeout_ms / 6
     }
 
-    /// A term is renewed when less than this is left of it.
+    /// An HA replica's term, the range of sample time for which it is elected, is renewed when less
+    /// than this is left of it.
     const fn reserve_ms(self) -> i64 {
         self.timeout_ms / 2
     }
@@ -68,8 +69,9 @@ impl Timing {
         (lag_ms - other_ms).abs() <= self.gap_ms()
     }
 
-    /// If a replica's lag stays the same for this long, it is treated as a clock that is behind. A
-    /// constant delay in delivery cannot be told from that.
+    /// How long a replica's lag, from a sample's timestamp to its arrival, must stay the same
+    /// before it is blamed on a slow clock instead of a backlog. A constant delay in delivery looks
+    /// the same, and is treated alike.
     const fn steady_after_ms(self) -> i64 {
         self.timeout_ms / 4
     }
@@ -193,7 +195,8 @@ impl Claim {
         oldest <= newest && times.iter().all(|time| is_time(time.saturating_mul(4)))
     }
 
-    /// Adds the times of an earlier claim of the same replica.
+    /// Widens this request to be elected, so that it also covers the sample times of an `earlier`
+    /// request of the same HA replica.
     pub(super) fn include(&mut self, earlier: &Self) {
         let both = self.samples_ms.into_iter().chain(earlier.samples_ms);
         self.samples_ms = both.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
@@ -221,7 +224,7 @@ const fn is_time(ms: i64) -> bool {
 }
 
 impl Election {
-    /// `None` if the bytes are no election.
+    /// Parses an election from JSON. `None` if it is malformed or invalid.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         serde_json::from_slice(bytes).ok().filter(Self::is_valid)
@@ -275,7 +278,8 @@ impl Election {
         (newest + reserve_ms <= term.until_ms).then_some(is_elected)
     }
 
-    /// The election after `claim`; `None` if that changes nothing.
+    /// The election after an HA replica's `claim`, its request to be elected for the times of its
+    /// samples. It gets the times that no other replica has. `None` if nothing changes.
     #[must_use]
     pub fn grant(&self, claim: &Claim, timing: Timing) -> Option<Self> {
         let mut next = self.clone();
@@ -307,8 +311,9 @@ impl Election {
         held.unwrap_or_else(|| self.clone())
     }
 
-    /// A claim on behalf of the current leader, which extends its term up to the samples of
-    /// `claim`.
+    /// Turns any HA replica's request to be elected (`claim`) into one from the currently elected
+    /// replica, which extends that replica's term up to the same samples. `None` if none is
+    /// elected.
     pub(super) fn leader_claim(&self, claim: &Claim) -> Option<Claim> {
         let last = self.terms.last()?;
         let samples_ms =
@@ -396,8 +401,10 @@ impl Election {
 
         let is_steady = match self.terms.iter().rfind(|term| term.replica == claim.replica) {
             Some(term) => term.clock.is_steady && is_like(term),
-            // A short span of samples from an unknown replica, with times before an existing term,
-            // may be current samples from a slow clock. So its lag is treated as steady.
+            // A replica that has never been elected sends samples from before another replica's
+            // term. A backlog would span a long time. If these span only a short one, they may be
+            // current samples from a slow clock, so the lag is treated as a clock error
+            // (`is_steady`).
             None => after.is_some() && newest - oldest < timing.timeout_ms,
         };
         Clock { lag_ms, is_steady: is_steady || claim.is_steady }

@@ -77,8 +77,9 @@ impl PairLabels {
     }
 }
 
-/// The shard in a pod name of the Prometheus operator, `prometheus-NAME-shard-SHARD-REPLICA`.
-/// Shards scrape different targets, but have the same `prometheus` label.
+/// Extracts `SHARD` from a pod name of the Prometheus operator,
+/// `prometheus-NAME-shard-SHARD-REPLICA`. Each shard is an HA pair of its own, with its own
+/// targets, but the `prometheus` label does not tell the shards apart.
 fn shard_of(pod: &str) -> Option<&str> {
     let (shard, replica) = pod.rsplit_once("-shard-")?.1.split_once('-')?;
     [shard, replica].iter().all(|number| number.parse::<u32>().is_ok()).then_some(shard)
@@ -287,9 +288,9 @@ impl Pairs {
             return;
         };
 
-        // A replica that is not sending a backlog has scraped these old samples while it was
-        // elected. The previously elected replica either never saw them, or sent them with the same
-        // timestamps, so storing them adds no duplicates.
+        // A replica that is not sending a backlog has only just scraped these samples, while it was
+        // elected; the target gave them old timestamps. The previously elected replica either never
+        // saw them, or sent them with the same timestamps, so storing them adds no duplicates.
         let recent = time(present_ms - self.timing.timeout_ms());
         if seen.is_caught_up && term.start <= recent {
             elected.push(Timestamp(i64::MIN)..recent);

@@ -156,7 +156,8 @@ impl Group {
         objects.iter().any(|key| self.related.binary_search_by(|one| one.key.cmp(key)).is_ok())
     }
 
-    /// The group's own copies of those `objects` that it refers to.
+    /// The names and contents of those `objects` that this target group refers to, in the versions
+    /// from which the group was built.
     pub fn related_among<'a>(
         &'a self,
         objects: &'a BTreeSet<(Kind, Name)>,

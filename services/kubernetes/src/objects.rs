@@ -336,8 +336,8 @@ struct ByteCounter(usize);
 
 impl Hasher for ByteCounter {
     fn write(&mut self, bytes: &[u8]) {
-        // Each write is charged one extra word. A string is hashed in two writes, which thus
-        // account for its pointer and its length.
+        // Each write counts one extra `usize`. Hashing a string makes two writes, so it gets two
+        // extra `usize`s, which stand for its pointer and its length.
         self.0 += bytes.len() + size_of::<usize>();
     }
 

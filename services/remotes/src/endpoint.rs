@@ -78,7 +78,8 @@ fn client(url: &Url, proxy: Option<&Url>, connection: &Connection) -> Client {
 /// Whether other credentials or certificates might have changed the result of a request.
 fn may_be_rejection(sent: &Result<ClientResponse<'_>, ClientError>) -> bool {
     match sent {
-        // Some servers redirect to a login page, and some fail with 500.
+        // Besides the usual 4xx, some servers react to bad credentials with a redirect to a login
+        // page, or with 500.
         Ok(response) => matches!(response.head.status, 302 | 303 | 307 | 400..=404 | 500),
         // This is how TLS reports an alert or a certificate that is not trusted.
         Err(ClientError::Connect(error) | ClientError::Connection(error)) => {

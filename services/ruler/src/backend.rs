@@ -357,8 +357,8 @@ impl<'a> GroupBackend<'a> {
         let canceled = |Canceled| BackendError::Rejected("query was canceled".to_owned());
         let output = listed.run(caught).await.map_err(canceled)?;
         let output = output.map_err(|error| self.error_of(&error))?;
-        // The clock is checked only if the query has read from replicas. A query without selectors
-        // contacts none, so it learns nothing about their clocks.
+        // The node compares its clock with those of the replicas that a query reads from. A query
+        // without selectors reads from none, so the clock is not checked after it.
         if output.notes.fetched.is_some() {
             self.check_time()?;
         }

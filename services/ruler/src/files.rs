@@ -137,10 +137,10 @@ impl Manager {
         let has_no_match = !patterns.is_empty() && texts.len() == of_operator;
         self.set_problem("patterns", has_no_match.then(problem));
 
-        // Kubelets update the Prometheus operator's files at different times on different nodes. If
-        // neither this node's old files nor its new ones are the cluster's version, the new ones
-        // may be older than the cluster's. So the node delays publishing them until its kubelet has
-        // had time to catch up.
+        // Each node's kubelet updates the Prometheus operator's rule files at its own time. If the
+        // version in etcd matches neither this node's old files nor its new ones, this kubelet may
+        // be several versions behind. Publishing the new files could then undo a later edit, so the
+        // node waits until its kubelet has had time to catch up.
         let mut files = self.files.borrow_mut();
         let is_behind = self.env.config().operator.file.is_some()
             && self

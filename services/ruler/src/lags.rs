@@ -55,8 +55,8 @@ impl Manager {
         let mut by_core = BTreeMap::<_, BTreeSet<_>>::new();
         for id in wanted {
             // Another node evaluates this group, so the caller asks here only because it cannot
-            // reach that node. The group's results are reported as up to date, or the caller would
-            // wait for as long as that partition lasts.
+            // reach that node. The group's results are reported as up to date. Otherwise the
+            // caller's rules would wait for them as long as the network partition lasts.
             if do_leaders_agree && self.leader_of(&id).is_some_and(|leader| *leader != *self.me()) {
                 lags.push((id, Lags::new()));
             } else {

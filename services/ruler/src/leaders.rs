@@ -249,8 +249,9 @@ impl Manager {
         self.wait_until(|| self.documents.borrow().is_some()).await;
         let outages = &self.env.outages;
         loop {
-            // The node has no groups now, so groups that are added later need not wait because of
-            // the downtime before this start.
+            // The recorded downtime makes rules wait for samples that clients buffered before this
+            // start. The node has no groups now, and groups that are added later need not wait, so
+            // the downtime is forgotten.
             if self.groups.borrow().is_empty() {
                 self.downtime_ms.take();
                 self.wait_until(|| !self.groups.borrow().is_empty()).await;

@@ -97,8 +97,9 @@ impl Usage {
 }
 
 /// The memory limit for loading the stored rules `name`: either all rule files, or one rule
-/// namespace of `tenant`. It is more generous than the limit for accepting a new group, because an
-/// accepted group must load again in any order, whatever other tenants have added since.
+/// namespace of `tenant`. It is more generous than the limit for accepting a new group. A group
+/// that was accepted must load again after a restart, even if other tenants have added groups since
+/// and those are loaded first.
 pub(crate) fn room_for(
     name: &str,
     tenant: &Tenant,

@@ -245,8 +245,9 @@ impl Notifier {
             let labels = self.with_external_labels(&alert.labels);
             let Some(common) = self.relabel(&self.relabeling, &labels) else { continue };
 
-            // A queued alert is dropped at its `endsAt`. Delivered later, it would count as
-            // resolved, and end the alert that another node has sent meanwhile.
+            // An alert that is still queued at its `endsAt` is dropped. If it were delivered later,
+            // Alertmanager would take it for a resolution, even if another node has meanwhile sent
+            // the same alert as firing.
             let left_ms = u64::try_from(alert.ends_at_ms - now_ms).ok().filter(|ms| *ms > 0);
             let expires =
                 time::now().plus(left_ms.map_or(RESOLVED_KEPT_FOR, Duration::from_millis));
@@ -424,9 +425,10 @@ impl Alertmanager {
     }
 
     async fn deliver(&self, batch: &mut Batch, outages: &Outages) -> Result<(), SendError> {
-        // If the evaluation after the one that produced an alert is already due, the node may be
-        // cut off from the cluster without knowing it yet, and TCP would deliver the outdated alert
-        // when the partition ends. So an empty request first checks that Alertmanager is reachable.
+        // An alert is old if its rule's next evaluation is already due. This node may then be cut
+        // off from the cluster without knowing it yet. If it posted the alert, TCP would deliver it
+        // when the partition ends, by which time it may be outdated. So an empty request first
+        // checks that Alertmanager is reachable.
         let old_until_ms = if outages.is_cluster() { outages.now_ms() } else { 0 };
         let is_old = |alert: &Alert| alert.next_turn_ms <= old_until_ms;
         if self.queue.borrow().labels_of(batch, is_old).is_empty() {

@@ -104,7 +104,8 @@ impl Scheduler {
             metrics.replace(Arc::clone(&index.metrics));
         }
 
-        // A group that is renamed or moves to another file must not resolve its alerts.
+        // A group that is renamed or moves to another file must not resolve its alerts. So a group
+        // that is gone counts as moved, not deleted, if its tenant has one with the same rules.
         let successors = LazyCell::new(|| {
             btree::set(groups.iter().map(|(id, group)| (group.rules_digest, &id.tenant)))
         });

@@ -193,9 +193,10 @@ impl Manager {
         &self,
         groups: BTreeSet<GroupId>,
     ) -> Result<Vec<u8>, ApiError> {
-        // The response counts against the requesting tenant's memory, but the peer's request does
-        // not name that tenant. If all groups belong to one tenant, it is that tenant; only an
-        // administrator asks for the groups of several.
+        // The response counts against the memory of the tenant whose API request the peer is
+        // serving, but the peer does not name that tenant. So it is inferred: it is the tenant to
+        // which all the groups belong, or else the administrator, who alone can list several
+        // tenants' groups.
         let ends =
             groups.first().zip(groups.last()).filter(|(first, last)| first.tenant == last.tenant);
         let caller = ends.map(|(first, _)| first.tenant.clone()).unwrap_or_default();

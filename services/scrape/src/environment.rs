@@ -158,7 +158,8 @@ impl Environment {
         Allowance::new(self.budget(), &self.assignment.borrow().growth, usual_bytes)
     }
 
-    /// Runs a computation that cannot yield on a helper thread.
+    /// Runs `work` on a helper thread. It is for long computations that cannot yield, and would
+    /// block the core.
     pub(crate) async fn offload<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

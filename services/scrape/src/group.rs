@@ -117,7 +117,7 @@ impl Expanded<'_> {
     }
 
     /// Calls `visit` for each target, until it returns `Break`. `visit` gets a function that
-    /// computes the target's own labels, including `__address__`.
+    /// computes the labels that the target does not share with its group, including `__address__`.
     pub fn for_each_target(&self, visit: &mut Visit<'_>) {
         match self.group {
             Group::Listed(target) => {

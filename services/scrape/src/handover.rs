@@ -177,8 +177,9 @@ pub(crate) fn end_of(
     last_scrape: Timestamp,
     lost_ms: i64,
 ) -> Timestamp {
-    // The new targets are first scraped up to an interval later. Without the extra interval, a rule
-    // that reads the time in between would find the whole job absent.
+    // If all targets of the job were replaced, the new ones are first scraped up to an interval
+    // later. The old series end one interval later too, or a rule would find the whole job absent
+    // in between.
     let interval_ms = target.interval.as_millis() as i64;
     let replaced_ms = env.assignment.borrow().replaced_ms.get(&target.pool.job.name).copied();
     let is_replaced = replaced_ms.is_some_and(|ms| ms >= lost_ms - interval_ms);

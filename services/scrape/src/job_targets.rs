@@ -80,8 +80,9 @@ pub(crate) struct Difference {
     pub are_all_new: bool,
 }
 
-/// Applies the changes of one discovery to the `jobs` that use it. An affected job gets a new
-/// `Arc`, and the caller must then call [`Targets::finish`] on it.
+/// Applies the target changes of one service discovery to the scrape `jobs` that use it. A job that
+/// changes is copied into a new `Arc`, by which the caller can tell that it must call
+/// [`Targets::finish`] on that job.
 pub(crate) fn apply(changes: &Changes, uses: &[Use], jobs: &mut [Arc<Targets>]) {
     let (new, old): (Vec<_>, Vec<_>) = uses.iter().partition(|one| one.needs_all);
     for (key, group) in changes.found.iter().filter(|_| !new.is_empty()) {

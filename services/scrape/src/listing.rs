@@ -122,9 +122,9 @@ fn metadata_entries(
 }
 
 impl Listing {
-    /// Lists the targets that this node scrapes. With `has_unowned` it also lists the other targets
-    /// that it knows, as not scraped yet. The listings of the nodes that scrape those targets
-    /// replace these entries later.
+    /// Lists the targets that this node scrapes. With `has_unowned` it also lists the targets that
+    /// other nodes scrape, as placeholders that say "not scraped yet". Merging the listings of
+    /// those nodes replaces the placeholders.
     fn new(call: &ScrapeCall, snapshot: &Snapshot, has_unowned: bool) -> Result<Self, ApiError> {
         let mut matchers = None;
         if let ScrapeCall::Metadata { selector: Some(text), .. } = call {

@@ -325,7 +325,8 @@ impl Manager {
         host.map_or_else(|| self.env.core.shared.hostname.to_string(), |(host, _)| host.to_owned())
     }
 
-    /// The body of the response to a client, with the targets of all nodes.
+    /// Handles a client's request to the targets API, and returns the response body. It covers the
+    /// targets of all nodes.
     #[boxed]
     pub async fn handle(&self, call: ScrapeCall) -> Result<Vec<u8>, ApiError> {
         let _permit = self.calls.acquire(1).await;

@@ -125,8 +125,9 @@ impl Division {
                 ));
             }
 
-            // The `instance` label is checked instead of the URL. A loopback URL with another
-            // `instance` is fine: it is an exporter on each node that probes the real target.
+            // A loopback address means a different machine on each node. The `instance` label is
+            // checked for that, not the URL: a loopback URL with another `instance` is fine, since
+            // it is an exporter on each node that probes the real target.
             let is_ambiguous = self.is_distributed
                 && target.labels.get("instance").is_some_and(is_loopback)
                 && is_shared();

@@ -133,8 +133,9 @@ impl Runner {
 
         let Fetched { page, begun, duration, through, is_in_doubt } = fetched;
         let time = self.time_of(due, begun);
-        // A late scrape counts from its real time. Otherwise, after a pause, the scrapes that were
-        // missed would follow it with earlier timestamps.
+        // After a late scrape, the next one is scheduled from the time at which this one really
+        // ran. Otherwise, after a pause of the process, the missed scrapes would be made up
+        // afterwards, with timestamps before this one's.
         self.due_ms = Some(due.max(time).to_ms());
         let sampled = match page {
             Err(error) if is_in_doubt => Err(error),

@@ -74,10 +74,12 @@ impl Sampler {
         }
     }
 
-    /// Returns the samples, and why the target is down if it is. A computation in slices.
+    /// Turns the response of one scrape into the samples to store. Also returns why the target is
+    /// down, if it is. It yields regularly, so run it with `in_slices`.
     ///
     /// # Errors
-    /// The node has no memory, which says nothing about the target.
+    ///
+    /// If the node lacks memory for the scrape. That does not mean that the target is down.
     pub(crate) async fn sample(
         &mut self,
         env: &Environment,
@@ -158,7 +160,8 @@ impl Sampler {
             has_more = read == Ok(true);
             parsed.error = read.err().map(Into::into);
 
-            // Any response may differ from the last one, so the comparison is always charged.
+            // Memory is reserved for comparing these series with those of the previous scrape. That
+            // is needed only if they differ, but whether they do is not known yet.
             let rows = piece.values.floats.len() + piece.exemplars.len();
             memory.charge(
                 2 * piece.keys.as_bytes().len()
@@ -195,7 +198,8 @@ impl Sampler {
                     exemplar.value_bits,
                     exemplar.labels.as_bytes(),
                 ));
-                // What does not fit is new again at the next scrape.
+                // An exemplar beyond the size limit is neither stored nor remembered as seen, so
+                // the next scrape treats it as new and tries again.
                 if bytes < REQUEST_BYTES_MAX / 2 || before.contains(&hash) {
                     self.exemplars.insert(hash);
                 }

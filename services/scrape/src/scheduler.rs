@@ -77,8 +77,8 @@ impl Scheduler {
             slices::for_each(removed.filter_map(|id| before.targets.get(id)), end).await;
 
             if Arc::ptr_eq(&assignment, &this.env.assignment.borrow()) {
-                // A removed job is kept while the queue of one of its targets still holds its
-                // counters.
+                // The state of a removed job is kept as long as the write queue of one of its
+                // targets still refers to the job's counters.
                 this.env.pools.borrow_mut().retain(|name, pool| {
                     assignment.jobs.contains(name) || Rc::strong_count(&pool.stats) > 1
                 });

@@ -44,8 +44,8 @@ impl Timetable {
         match last_ms {
             // The last scrape has taken longer than its interval.
             Some(last_ms) if last_ms + interval_ms <= latest_ms => latest_ms,
-            // The timer fired slightly before the wall clock reached `last_ms`. That scrape must
-            // not be repeated.
+            // The last scrape was due at `last_ms`, but its timer fired early, so that time is
+            // still slightly in the future. It is skipped, or that scrape would be repeated.
             Some(last_ms) if last_ms == latest_ms + interval_ms => last_ms + interval_ms,
             _ => latest_ms + interval_ms,
         }

@@ -49,8 +49,8 @@ impl ImportProgress {
         self.imported.load(Ordering::Acquire) != NOTHING
     }
 
-    /// While a Prometheus' data is being imported, the time from which on all samples have arrived.
-    /// `None` if rules need not wait for any import.
+    /// While a Prometheus' data is being imported: the timestamp after which the data is complete,
+    /// so that rules can read it. `None` if rules need not wait for any import.
     pub fn complete_since_ms(&self) -> Option<i64> {
         Some(self.imported.load(Ordering::Acquire)).filter(|ms| *ms != ALL)
     }

@@ -91,15 +91,16 @@ impl Settings {
     /// with a lower memory limit, and with more cores.
     #[must_use]
     pub fn flush_options(&self) -> FlushOptions {
-        // Samples take about as much space in memory as in the commit log. Memory holds the samples
-        // of two flushes, and more arrive while they are written.
+        // The memory limit bounds the size of the commit log, since samples take about as much
+        // space in memory as in the log. The log gets only a share of the limit: memory holds the
+        // samples of two flushes, and more arrive while a flush is written.
         let of_node = Share::UnflushedSamples.of_or_unlimited(self.memory_limit);
         let most = of_node / self.cpus.len().max(1) as u64;
         let most = most.min(self.flush.grown_log_bytes_max);
 
-        // With more than two cores, the commit logs of all cores together get about twice the
-        // configured size. The log of a core with many series may grow beyond its equal part, up to
-        // `grown_log_bytes_max`.
+        // With more than two cores, the configured size is divided so that the commit logs of all
+        // cores add up to about twice that size. A core with many series may let its log grow
+        // beyond its part, up to `grown_log_bytes_max`.
         let part =
             (self.cpus.len() as u64 / 2).min(self.flush.log_bytes_max / LOG_BYTES_MIN).max(1);
         FlushOptions {

@@ -63,8 +63,9 @@ impl Transfers {
         let usage = by_client.entry(client).or_default();
         let is_beyond_share =
             usage.count >= CLIENT_TRANSFERS && usage.bytes > budget.share(Share::ClientTransfers);
-        // The client's bytes in transfer are added to the free memory that is required, because
-        // request bodies that have not arrived yet do not show in the used memory.
+        // A client above its share may begin another transfer only if enough memory is free. The
+        // bytes of its running transfers are added to that requirement, because request bodies that
+        // have not arrived yet do not show in the used memory.
         if limit > 0 && is_beyond_share && free < budget.share(Share::TransferRoom) + usage.bytes {
             return Err(TooManyTransfers(*usage));
         }

@@ -244,8 +244,8 @@ impl ClusterView {
         if self.is_aggregator { self.tier_epoch } else { self.epoch }
     }
 
-    /// Overrides etcd's record of whether this node (`host_id`) has all samples that it has
-    /// acknowledged, since the node itself knows that best.
+    /// Sets in this view whether this node (`host_id`) still has all samples that it has
+    /// acknowledged. The node knows that best, so `is_complete` overrides what etcd says.
     #[must_use]
     pub fn with_own_state(mut self, host_id: &str, is_complete: bool) -> Self {
         self.incomplete.remove(host_id);

@@ -210,7 +210,8 @@ fn topology_of<'a>(view: &'a ClusterView, id: &str) -> Option<&'a Topology> {
 }
 
 impl NodeStatus {
-    /// The status of node `id`, from its report or the error in its place.
+    /// The status of node `id`, from the `report` that it has sent, or from the error if asking it
+    /// has failed.
     #[must_use]
     pub fn new(
         view: &ClusterView,
@@ -258,7 +259,7 @@ impl NodeStatus {
 }
 
 impl ShardCounts {
-    /// The shards of instance `id`.
+    /// Counts the shards of node `id` by their state.
     #[must_use]
     pub fn of(topology: &Topology, id: &str) -> Self {
         let mut counts = Self::default();
@@ -276,7 +277,8 @@ impl ShardCounts {
 }
 
 impl Status {
-    /// Evaluates the status of the `nodes`, as the node `seen_by` got it at `now_ns`.
+    /// Computes the cluster's status and its problems from the status of each of the `nodes`, which
+    /// the node `seen_by` has collected at `now_ns`.
     #[must_use]
     pub fn new(view: &ClusterView, seen_by: &str, mut nodes: Vec<NodeStatus>, now_ns: i64) -> Self {
         nodes.sort_by(|one, other| one.id.cmp(&other.id));
@@ -328,7 +330,8 @@ impl Status {
         self.node(id).is_some_and(|node| node.state == State::Up)
     }
 
-    /// Of the nodes that are up, the one behind which a node is furthest, with the seconds.
+    /// The peer that the node with this `report` lags furthest behind, and for how many seconds the
+    /// node may have lacked samples that this peer has. Only peers that are up count.
     #[must_use]
     pub fn furthest_behind<'a>(&self, report: &'a Report) -> Option<(&'a String, &'a f64)> {
         let behind = report.behind_seconds.iter().filter(|(peer, _)| self.is_up(peer));
@@ -340,7 +343,9 @@ impl Status {
         let moving: BTreeSet<u32> = btree::set(topology.moves().iter().map(|one| one.shard));
 
         for shard in 0..topology.shard_count() {
-            // A freeze lasts a moment and loses no replica, so it does not count here.
+            // At the end of a shard move, the shard is frozen for a moment, and `owners` then
+            // counts the new replica although it does not serve yet. No replica is lost, so for a
+            // moving shard only the replicas that have its samples are expected to be up.
             let owners = if moving.contains(&shard) {
                 topology.holders(shard).count()
             } else {
@@ -376,15 +381,18 @@ impl Status {
             .collect()
     }
 
-    /// What the nodes have detected, except about other sites, which have their own status.
+    /// The texts of the problems that the nodes have reported. Those about other sites (data
+    /// centers) are left out, since a separate status shows them.
     fn setup_problems(&self) -> impl Iterator<Item = String> {
         let reports = self.nodes.iter().filter_map(|node| node.report.as_ref());
         let all = problems::merged(reports.flat_map(|report| &report.problems));
         all.into_iter().filter(|one| one.topic != Topic::Sites).map(|one| one.text)
     }
 
-    /// Adds a problem for each node that is up and that reads avoid. `own` is the report of the
-    /// node that serves the request, if that has no shards.
+    /// Adds a problem for each node that is up, but that other nodes avoid reading from.
+    ///
+    /// `own` is the report of the node that serves this status request, if it has no shards and so
+    /// is not among `self.nodes`.
     pub fn name_avoided(&mut self, own: Option<&Report>) {
         let reports = self.nodes.iter().filter_map(|node| node.report.as_ref()).chain(own);
         let avoided = reports.flat_map(|report| &report.avoided).filter(|(id, _)| self.is_up(id));
@@ -393,8 +401,10 @@ impl Status {
         }
     }
 
-    /// Adds a problem for each setting in which the nodes differ. `own` is the report of the node
-    /// that serves the request, if that has no shards.
+    /// Adds a problem for each setting in which the nodes differ.
+    ///
+    /// `own` is the report of the node that serves this status request, if it has no shards and so
+    /// is not among `self.nodes`.
     pub fn compare_settings(&mut self, own: Option<&Report>) {
         let reports = self.nodes.iter().filter_map(|node| Some((&node.id, node.report.as_ref()?)));
         let mut nodes = BTreeMap::<&String, BTreeMap<u32, Vec<&str>>>::new();

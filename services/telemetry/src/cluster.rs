@@ -8,7 +8,8 @@ use m3_peer::{EndCounts, LinkCounts, ListenerCounts};
 use m3_status::status::ShardCounts;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How many corrupt block files of a node no replica can restore. Several cores may read one.
+/// The number of a node's corrupt block files that no replica can restore. A file counts once, even
+/// if several cores report it.
 pub fn lost_files(cores: &[CoreStats]) -> usize {
     let replicas = cores.iter().filter_map(|core| core.anti_entropy.as_ref());
     replicas.flat_map(|core| &core.lost_files).collect::<BTreeSet<_>>().len()

@@ -8,7 +8,8 @@ use m3_status::problems::{Topic, texts};
 pub(super) fn setup(text: &mut Exposition, s: &Scrape<'_>) {
     let problems = problems_of(s.cores);
     let counts = Topic::ALL.map(|topic| (topic.name(), texts(&problems, topic).len() as u64));
-    // Those of the bucket are in its own status.
+    // Problems with object storage are not among `problems`, so they are counted from the bucket's
+    // own status.
     let bucket = s.sum(|core| core.bucket_status.as_ref().map_or(0, |of| of.problems.len() as u64));
     let counts = [&counts[..], &[("bucket", bucket)]].concat();
     let help = "Current configuration or environment problems, by topic. The node's status and its \

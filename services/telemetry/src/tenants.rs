@@ -47,7 +47,8 @@ impl TenantStats {
         counts.largest_group = counts.largest_group.max(rules);
     }
 
-    /// The present figure for a limit on metadata or rules.
+    /// The tenant's current usage of a `limit` on metadata or rules, such as its number of rule
+    /// groups. `None` for any other limit.
     #[must_use]
     pub fn figure(&self, tenant: &str, limit: Limit) -> Option<f64> {
         let counts = self.by_name.get(tenant).copied().unwrap_or_default();
@@ -80,8 +81,9 @@ impl<'a> Labeled<'a> {
         sums
     }
 
-    /// The counts beyond some limits, each with a second label. A limit that is set has a series
-    /// from zero on, so that `increase` sees the first rejection.
+    /// How many samples or requests have exceeded each of `limits`, keyed by two label values: the
+    /// tenant's, and the one that comes with the limit. A configured limit gets an entry even while
+    /// its count is zero, so that PromQL's `increase` sees the first rejection.
     fn exceeded(
         &self,
         s: &Scrape<'_>,

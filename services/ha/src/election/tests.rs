@@ -196,7 +196,9 @@ impl Nodes {
     }
 }
 
-/// Runs two replicas for half an hour. One of them at a time is down, or keeps its samples.
+/// Simulates two HA replicas for half an hour. At times one of them is down, or with `has_delays`
+/// buffers its samples and sends them late. Returns the stored samples by timestamp; each value is
+/// the true time at which it was scraped.
 fn simulate(random: &mut Random, clock_errors_s: [i64; 2], has_delays: bool) -> BTreeMap<i64, i64> {
     let mut replicas = [("a", 0), ("b", 1)].map(|(name, at): (_, usize)| Replica {
         name,
@@ -204,7 +206,8 @@ fn simulate(random: &mut Random, clock_errors_s: [i64; 2], has_delays: bool) -> 
         ..Replica::default()
     });
 
-    // It takes a while to tell a clock from a backlog.
+    // Replica `b` starts late, because the election needs a while to see that the lag of `a` comes
+    // from a wrong clock, not from a backlog.
     replicas[1].down_until_s = 40;
 
     let mut nodes = Nodes::default();
@@ -246,7 +249,9 @@ fn a_counter_never_falls_and_gaps_are_short() {
 
         for [a, b] in stored.array_windows() {
             assert!(a.1 <= b.1, "round {round}, clocks {errors_s:?}: {a:?} before {b:?}");
-            // A failover may follow a stop by a timeout, and the delayed replica may have had one.
+            // A failover leaves a gap of up to 38 s: the timeout of 30 s, 5 s between the replicas'
+            // terms, and some slack. Twice that is allowed, since a replica that delays its samples
+            // may have timed out too.
             let gap_s_max = 2 * 38 + error_s.abs();
             assert!(b.0 - a.0 <= gap_s_max * S, "round {round}, {errors_s:?}: {a:?} to {b:?}");
         }

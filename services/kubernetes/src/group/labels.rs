@@ -32,8 +32,9 @@ impl Builder {
         self.0.insert(name, value.into());
     }
 
-    /// Sets two labels for each pair: `of_value` + its name has its value, and `of_presence` + its
-    /// name is `true`.
+    /// Sets two labels for each Kubernetes label or annotation in `pairs`, both ending in its name.
+    /// The one that begins with `of_value` gets its value, and the one that begins with
+    /// `of_presence` gets `true`.
     pub(crate) fn set_pairs(&mut self, of_value: &str, of_presence: &str, pairs: &Pairs) {
         for (name, value) in pairs.iter() {
             self.set_named(of_value, name, value);

@@ -121,8 +121,9 @@ impl Performer<'_> {
         }
 
         let end_ms = group.env.start_ms() + outage.end_ms;
-        // The outage is measured from the last time that the node recorded as running, but the node
-        // may have run for up to one recording period after that.
+        // The outage is counted from the last time that the node recorded that it was running. It
+        // may have run for up to `UPTIME_RECORDED_EVERY` after that, so the start is moved later by
+        // that much.
         let start_ms =
             end_ms - (outage.length_ms - UPTIME_RECORDED_EVERY.as_millis() as i64).max(0);
 
@@ -187,8 +188,9 @@ impl Performer<'_> {
         if stops_waiting {
             backend.late_inputs.stop_waiting();
         }
-        // `stored` is a second copy of the group's state, read from storage. It is kept only if
-        // reading it has failed, since it counts the failed attempts.
+        // `stored` is a temporary second copy of the group's state, into which the state in storage
+        // is read. It is kept only after a failed read, because it holds the count of failed
+        // attempts.
         if backend.error.is_none() {
             self.stored = None;
         }

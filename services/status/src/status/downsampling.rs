@@ -77,7 +77,8 @@ fn seconds(ns: i64) -> f64 {
 }
 
 impl DownsamplingReport {
-    /// `flushed_ns` is the latest flush time in etcd.
+    /// Builds one node's report on its downsampling. `flushed_ns` is the time up to which
+    /// downsampled values are stored, as last recorded in etcd.
     #[must_use]
     pub fn new(windows: &WindowStats, flushed_ns: Option<i64>) -> Self {
         let status = |one: &ResolutionStats| ResolutionStatus {
@@ -118,7 +119,8 @@ impl Status {
         let mut resolutions: Vec<_> =
             reports.flat_map(|(_, of)| &of.resolutions).cloned().collect();
 
-        // The node that has heard of the latest window comes first, and stays.
+        // Every node reports how far each resolution is downsampled. The most advanced report of a
+        // resolution is sorted first, so that `dedup_by` keeps it.
         resolutions.sort_by(|a, b| {
             let [of_a, of_b] = [a, b].map(|one| one.flushed_until.unwrap_or(f64::MIN));
             a.resolution_seconds.total_cmp(&b.resolution_seconds).then(of_b.total_cmp(&of_a))
@@ -146,7 +148,8 @@ impl Status {
         }
     }
 
-    /// Whether node `id` leads its shard set, or the storage nodes if it is one of them.
+    /// Whether node `id` is the leader for downsampling: among the aggregators of its shard set,
+    /// or, if it is a storage node, among all storage nodes.
     #[must_use]
     pub fn leads(&self, view: &ClusterView, id: &str) -> bool {
         let shard_set = view.shard_sets.get(id).copied();
@@ -157,7 +160,8 @@ impl Status {
         self.reports(view, is_meant).min_by_key(|(id, of)| (of.rank, *id)).map(|(id, _)| id)
     }
 
-    /// The reports of some of the nodes that respond and have shards.
+    /// The downsampling reports of the nodes that `is_meant` selects, with their ids. Nodes that do
+    /// not respond or have no shards are left out.
     fn reports(
         &self,
         view: &ClusterView,
@@ -169,7 +173,8 @@ impl Status {
         nodes.filter_map(|node| Some((&*node.id, &node.report.as_ref()?.downsampling)))
     }
 
-    /// The shards of the tier that accept no samples. A pair works with one member.
+    /// A problem message if some shards of the aggregator tier accept no samples, because too few
+    /// of their replicas are up. Of two replicas one is enough; of more, a majority is needed.
     pub(super) fn tier_problem(&self, tier: &Topology) -> Option<String> {
         let is_unavailable = |shard: &u32| {
             let owners = tier.holders(*shard).count();

@@ -135,7 +135,9 @@ impl Status {
         holders.filter(is_needed).find(|id| !self.is_up(id))
     }
 
-    /// The nodes of one role that respond and have had an older epoch than another for too long.
+    /// A problem for each responding node with this `role` that still has an older placement,
+    /// although the newest has existed for too long. A placement's epoch is its version, and is
+    /// also the time of its creation.
     pub(super) fn epoch_problems(&self, role: Role, own_epoch: i64, now_ns: i64) -> Vec<String> {
         let mut epochs: BTreeMap<&str, i64> = BTreeMap::from([(&*self.seen_by, own_epoch)]);
         let nodes = self.nodes.iter().filter(|node| node.role == role);
@@ -165,7 +167,8 @@ mod tests {
 
     const EPOCH: i64 = 1000 * NS_PER_S;
 
-    /// The only shard moves to d from the last of `holders`, which leaves unless `replicas` rises.
+    /// A cluster with one shard on the nodes `holders`, which node `d` is copying from the last of
+    /// them. That node then gives the shard up, unless `replicas` exceeds the number of `holders`.
     fn view(holders: &[&str], replicas: u32, frozen_at: i64) -> ClusterView {
         let source = holders[holders.len() - 1];
         let leaves = replicas as usize == holders.len();
@@ -201,7 +204,8 @@ mod tests {
         }
     }
 
-    /// The status `seconds` after the epoch. A node for which `report` gives `None` is down.
+    /// The cluster's status `seconds` after its placement was created at `EPOCH`. A node for which
+    /// `report` gives `None` is down.
     fn status(view: &ClusterView, seconds: i64, report: impl Fn(&str) -> Option<Report>) -> Status {
         let node = |id: &std::sync::Arc<str>| {
             let report: Result<_, RpcError> =

@@ -184,7 +184,8 @@ enum Escaping {
     Json,
 }
 
-/// `text` with its control characters escaped, for a line that is not an event.
+/// `text` with its control characters escaped. It is for output that bypasses `tracing`, such as
+/// the startup banner.
 #[must_use]
 pub fn escaped(text: &str) -> String {
     let mut out = String::new();

@@ -310,8 +310,9 @@ impl<'a> Session<'a> {
                 self.version = None;
             }
 
-            // A watch may have worked until just before it broke or first timed out, so it is taken
-            // to be failing from now on. Any other request is taken to be failing since it began.
+            // `since` is when the failure began. A watch request stays open for long, and may have
+            // worked until it broke or first timed out, so its failure begins now. For any other
+            // request, the failure begins when the request began.
             let is_first_silence = self.verb == "watch" && self.silent_count <= 1;
             let since = if is_first_silence { time::now() } else { begun };
             let since = self.watch.failing_since.get().unwrap_or(since);
