@@ -29,7 +29,8 @@ pub const PAGE_LEN: usize = 512;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CorruptColumn;
 
-/// Writes how long the pages are, and the pages, each by `page`. The last length is not written.
+/// Writes a column of `count` numbers as pages: first the length of each page but the last, and
+/// then the pages. `page` appends the page with the given number.
 fn write_pages(count: usize, out: &mut Vec<u8>, mut page: impl FnMut(usize, &mut Vec<u8>)) {
     let pages = count.div_ceil(PAGE_LEN);
     let lengths = out.len();

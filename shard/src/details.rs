@@ -73,7 +73,8 @@ impl DetailRuns {
         self.last.is_empty()
     }
 
-    /// Whether any sample had delta temporality, and so an interval in place of a start time.
+    /// Whether any sample had delta temporality. For such a sample, the field of the start time
+    /// holds the length of the interval that it covers.
     #[must_use]
     pub const fn has_intervals(&self) -> bool {
         self.has_intervals

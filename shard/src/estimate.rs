@@ -131,7 +131,8 @@ pub struct SizeEstimate {
 }
 
 impl SizeEstimate {
-    /// Samples outside of `times_ms` will not be stored, and do not count.
+    /// An empty estimate of an import's disk space. Samples outside `times_ms` will not be stored,
+    /// so they do not count.
     #[must_use]
     pub fn new(room: Room, times_ms: RangeInclusive<i64>) -> Self {
         Self {
@@ -353,7 +354,7 @@ mod tests {
         let mut noisy = SizeEstimate::new(ROOM, 0..=i64::MAX);
         let mut constant = SizeEstimate::new(ROOM, 0..=i64::MAX);
 
-        // One sample at a time, as a file with a line for each has them.
+        // Samples are added one at a time, as when importing a file with one sample on each line.
         for ms in (0..2 * DAY_MS).step_by(60_000) {
             for labels in (0..100_u32).map(u32::to_le_bytes) {
                 noisy.add_floats(&labels, [(ms, noise(&mut random))].into_iter());

@@ -316,7 +316,8 @@ impl Exemplars {
         }
     }
 
-    /// Collects an exemplar during replay.
+    /// Buffers an exemplar that was read from the commit log. [`Self::finish_replay`] sorts and
+    /// inserts the buffered ones.
     pub fn collect(&mut self, namespace: NamespaceId, one: SeriesExemplar) {
         let SeriesExemplar { series: labels, exemplar } = one;
         self.collected

@@ -179,8 +179,8 @@ impl SeriesFilter {
         self.unknown_until_ns.fetch_min(last_ns, Ordering::Release);
     }
 
-    /// Whether the filter has room for an old file with this many `series`, assuming one new key
-    /// for each series.
+    /// Whether the Bloom filter has room for the `series` of a block file from before this start,
+    /// assuming one new key for each. The rest of its capacity is kept for new series.
     pub(crate) fn has_room_for_old(&self, series: u32) -> bool {
         self.key_count.load(Ordering::Relaxed) + series as usize <= OLD_KEYS_MAX
     }

@@ -73,7 +73,9 @@ impl Flusher {
     /// durable.
     ///
     /// # Errors
-    /// No file of the flush is left.
+    ///
+    /// If the files cannot be encoded or written, or the namespace was deleted. All files that this
+    /// flush has begun are then removed.
     #[boxed]
     pub async fn flush(
         &self,

@@ -744,8 +744,9 @@ impl NamespaceStore {
             self.has_idle = true;
         }
 
-        // Expire histograms only up to the start of the block: later samples may still refer to
-        // them.
+        // Histograms are expired only up to the start of the block that contains `limit`. That
+        // block's float samples stay in memory, and their placeholders still refer to its
+        // histograms.
         self.histograms.iter_mut().for_each(|histograms| histograms.expire(block_begins));
         self.details.iter_mut().for_each(|details| details.expire(limit));
         freed

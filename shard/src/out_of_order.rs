@@ -101,7 +101,8 @@ impl PendingSamples {
             return Some(*bits);
         }
 
-        // A sender's next sample is usually after its last one.
+        // Skips the binary search if `ts_ns` is after all sorted samples. That is the usual case,
+        // since even late samples mostly arrive in order among themselves.
         sorted.last().filter(|(last_ns, _)| ts_ns <= *last_ns)?;
         sorted.binary_search_by_key(&ts_ns, |(ts, _)| *ts).ok().map(|at| sorted[at].1)
     }
@@ -140,7 +141,8 @@ impl OutOfOrder {
         Pushed { is_new_block: waiting.blocks.insert(block), may_fold }
     }
 
-    /// Whether the out-of-order samples of `series` should be folded into its current `streams`.
+    /// Whether `series` has enough out-of-order samples to make it worthwhile to merge (fold) them
+    /// into its compressed `streams`, which re-encodes the streams that they overlap.
     #[must_use]
     pub fn is_fold_due(&self, series: u32, streams: &[ClosedStream]) -> bool {
         let count = self.samples(series).len();
@@ -159,7 +161,7 @@ impl OutOfOrder {
         self.by_series.get_mut(series)?.find(ts_ns)
     }
 
-    /// The number of waiting samples.
+    /// The number of out-of-order samples that have not been merged into compressed streams yet.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.by_series.values().map(|waiting| waiting.samples.len() as u64).sum()

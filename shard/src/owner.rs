@@ -71,7 +71,7 @@ impl ShardRange {
         a.0 * b.1 < (b.0 + 1) * a.1 && b.0 * a.1 < (a.0 + 1) * b.1
     }
 
-    /// Whether it is what a core has in a run with these shards.
+    /// Whether this range is the share of exactly one core, with the number of cores in `shards`.
     #[must_use]
     pub const fn is_of(self, shards: ShardMap) -> bool {
         self.of == shards.core_count
@@ -83,7 +83,7 @@ impl ShardRange {
         first == last
     }
 
-    /// Whether `core` has shards of it.
+    /// Whether `core` owns any of the shards in this range.
     #[must_use]
     pub fn concerns(self, core: CoreId, shards: ShardMap) -> bool {
         let (first, last) = shards.cores_of(self);
@@ -98,7 +98,8 @@ impl ShardRange {
 }
 
 impl ShardMap {
-    /// The hash of the series with these canonical labels: of its id.
+    /// The hash that decides the shard of the series with these canonical labels. It is computed
+    /// from the series' M3 id.
     #[must_use]
     pub fn hash_of(&self, canonical: &[u8]) -> u32 {
         labels::id_hash(self.hash_seed, canonical)
@@ -123,10 +124,11 @@ impl ShardMap {
         if shard.0 < self.num_shards { Some(self.core_at(self.place(shard))) } else { None }
     }
 
-    /// The core that owns `shard`, for callers that cannot forward to another node. This is the
-    /// only place that assumes a standalone node.
+    /// The core of this node that owns `shard`. Unlike [`Self::local_core`], it is for callers that
+    /// know that the shard exists.
     ///
     /// # Panics
+    ///
     /// If the node does not have the shard.
     #[must_use]
     pub const fn core_of(&self, shard: ShardId) -> CoreId {
@@ -147,8 +149,9 @@ impl ShardMap {
         (self.core_at(first), self.core_at((end - 1).max(first)))
     }
 
-    /// The position of `shard` in the order by which cores divide the shards. The parts of one M3
-    /// shard are adjacent, so that most of them stay on one core.
+    /// The position of `shard` in the order in which the shards are divided into ranges for the
+    /// cores. The virtual shards that make up one of M3's 64 shards get adjacent positions, so that
+    /// they mostly stay on one core.
     pub(crate) const fn place(&self, shard: ShardId) -> u32 {
         if self.num_shards.is_multiple_of(PLACEMENT_SHARDS) {
             let parts = self.num_shards / PLACEMENT_SHARDS;
@@ -206,8 +209,8 @@ mod tests {
         assert_eq!(shards(3).local_core(ShardId(LOCAL_SHARDS)), None);
     }
 
-    /// Whatever the number of cores was when a file was written, those that have its series now
-    /// find it, and no others look at it.
+    /// A block file holds the range of shards of the core that wrote it. After a restart with any
+    /// other number of cores, exactly the cores that now own some of these shards must read it.
     #[test]
     fn the_cores_of_a_part_are_those_that_have_its_shards() {
         for of in [1, 2, 3, 5, 12, 48, 64, 96] {
@@ -221,7 +224,7 @@ mod tests {
                     let all: Vec<u32> = all.collect();
                     seen += all.len();
 
-                    // As the core with that number had it in a run with so many.
+                    // The range holds the shards that core `number` owns on a node with `of` cores.
                     assert!(all.iter().all(|shard| core(shards(of), *shard).0 == number));
                     let cores: BTreeSet<_> = all.iter().map(|shard| core(map, *shard)).collect();
                     let (first, last) = map.cores_of(part);

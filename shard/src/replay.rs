@@ -301,13 +301,15 @@ impl LogReader<'_> {
     /// that differs from `first.seq`, earlier segments are missing.
     fn begin_log(&mut self, first: SegmentId, header: Option<&SegmentHeader>) -> u32 {
         match header.filter(|header| header.id == first) {
-            // The segment begins a generation, so the earlier segments were released on purpose.
+            // A flush began at this segment, so it needs none of the earlier ones (it begins a
+            // generation). They were deleted on purpose.
             Some(header) if header.generation == first.seq => {
                 self.next_frame = if first.seq == 0 { 0 } else { header.first_frame };
                 first.seq
             }
             Some(_) => 0,
-            // The bad header is reported, and says nothing about earlier segments.
+            // The header is bad, which is reported when the segment is read. It cannot tell whether
+            // earlier segments are missing, so none is assumed to be.
             None => first.seq,
         }
     }
@@ -346,8 +348,9 @@ impl LogReader<'_> {
             Ok(header) if header.id == id => {
                 self.same_shards = self.has_same_sharding(&header);
                 if header.generation == id.seq {
-                    // Each generation defines all series that it uses, so forget the earlier
-                    // definitions.
+                    // A flush began at this segment (it begins a generation). From here on the log
+                    // repeats the labels of every series that it uses, so the earlier series
+                    // numbers are forgotten.
                     self.ordinals.clear();
                 }
                 if header.first_frame > self.next_frame && !self.gap {
@@ -363,7 +366,8 @@ impl LogReader<'_> {
                 return Ok(SegmentEnd::Sealed);
             }
             Err(BadHeader::Version(found)) => return Err(unknown_version(&path, found)),
-            // Each frame carries its own position, so reading continues.
+            // The header is corrupt, but each frame (one write to the log) carries its own position
+            // and can be verified without it, so reading continues.
             Err(error) => {
                 self.corruption(id, 0, frame::SEGMENT_HEADER_BYTES as u64, &error.to_string());
             }
@@ -623,8 +627,8 @@ impl LogReader<'_> {
     ) -> Result<(), BadEntry> {
         let mut stores = self.store.borrow_mut();
         let Some(store) = stores.namespace_mut(namespace) else { return Ok(()) };
-        // The deleted samples may be in an earlier log, so this log must be kept as long as that
-        // one.
+        // The deleted samples may be in an earlier log, and replaying that without this deletion
+        // would bring them back. So this log is kept until they are past retention.
         let kept_from = self.options.now_ns.saturating_sub(store.options().retention.0);
         self.live |= range_ns.1 >= kept_from;
 
@@ -646,8 +650,9 @@ impl LogReader<'_> {
         }
     }
 
-    /// Truncates a sealed segment after its seal. Once the segment is released, its length says how
-    /// much of the file was written, so reserved space must not count.
+    /// Truncates a finished segment at `end`, just after its end marker (the seal). When the file
+    /// is later reused for a new segment, its length is taken as the part that has been written
+    /// before, so space that was only reserved must be cut off.
     async fn cut(&self, id: SegmentId, end: u64) -> io::Result<()> {
         if self.corrupt || !self.is_keeper(id) {
             return Ok(());
@@ -658,11 +663,13 @@ impl LogReader<'_> {
         file.close().await
     }
 
-    /// Truncates the torn tail of a log that was never sealed, and seals the log.
+    /// Truncates the torn tail of a log that was not closed cleanly, and appends the end marker
+    /// (the seal).
     ///
-    /// Also rewrites the last frame. The frame's sync may have failed; then the operating system
-    /// still shows bytes that it will never write, and another sync would report success. A sample
-    /// that is sent again would be acknowledged as a duplicate, although it is not on the disk.
+    /// Also rewrites the last frame (the last write to the log), since its fsync may have failed.
+    /// The page cache would then still show bytes that never reach the disk, and another fsync
+    /// would report success. Without the rewrite, a client's retry of these samples would be
+    /// acknowledged as a duplicate, although they are not on the disk.
     async fn end_log(
         &mut self,
         id: SegmentId,

@@ -22,8 +22,8 @@ pub const PLACEHOLDER: u64 = 0x7ff0_0000_0000_0003;
 
 /// Resolves two samples of a series with equal timestamps: the last write wins.
 ///
-/// Used when runs are merged and when an out-of-order sample replaces another. Lookups in memory
-/// use the same order, newest generation first.
+/// It is used when samples from several sources are merged, and when an out-of-order sample
+/// replaces another. Lookups in memory must agree, so they search the latest writes first.
 #[inline]
 #[must_use]
 pub const fn prevailing<T: Copy>(_earlier: T, later: T) -> T {

@@ -84,7 +84,8 @@ enum Origin {
 }
 
 impl Selection {
-    /// The series `found` in memory. `volumes` is the list of files from the same moment.
+    /// Starts a query's selection of series with those `found` in memory. `volumes` must be the
+    /// list of block files at the moment of that search.
     #[must_use]
     pub fn new(found: &Postings, volumes: VolumeList) -> Self {
         Self {
@@ -366,8 +367,10 @@ impl Selection {
         try_join_all(at_once, loads.into_iter().map(&load)).await.map(LoadedSamples)
     }
 
-    /// Brings about `bytes_max` bytes of the series from number `at` on from the bucket into the
-    /// cache, so that several batches share one round of requests. Returns the end of those series.
+    /// Fetches about `bytes_max` bytes of samples from the bucket into the cache, for the series
+    /// from number `at` on. Returns the number of the first series that it has not covered.
+    ///
+    /// The query reads these series in several batches, which then need no requests of their own.
     pub async fn prefetch(
         &self,
         (at, bytes_max): (usize, u64),

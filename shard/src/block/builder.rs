@@ -245,8 +245,8 @@ impl Timelines {
         let hash = self.hasher.hash_one(times_ns);
         let Self { bytes, each, by_hash, decoded_ns, .. } = self;
 
-        // Compare by decoding the stored list of timestamps, which takes a tenth of the time of
-        // encoding the new timestamps.
+        // To see whether an equal list of timestamps is stored already, the stored list is decoded.
+        // That takes a tenth of the time of encoding the new list and comparing the bytes.
         let is_same = |(other, number): &(u64, u32)| {
             let timeline = &mut each[*number as usize];
             if *other != hash || timeline.count != times_ns.len() {

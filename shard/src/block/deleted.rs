@@ -52,9 +52,11 @@ impl DeletedSamples {
         self.last_covered = self.last_covered.or(&last);
     }
 
-    /// The `rows` (series) that may have no sample left, which only reading their samples can tell.
-    /// Their first and last samples are in the range of deletions, but of different deletions, or
-    /// of one that applies only to samples written before a certain time.
+    /// The series among `rows` of which only a read can tell whether any sample is left.
+    ///
+    /// Their first and last samples are both in deleted time ranges. But these are two different
+    /// deletions, which may leave samples between them, or the deletion spares samples that were
+    /// written after it.
     #[must_use]
     pub fn unresolved(&self, rows: &Postings) -> Postings {
         rows.and(&self.first_covered).and(&self.last_covered).and_not(&self.whole)

@@ -221,7 +221,8 @@ impl BlockFile {
         found.into_iter().collect()
     }
 
-    /// The series in `shards` of a placement. Hashes their labels as [`Self::rows_in`] does.
+    /// The series that belong to `shards`, a set of shards of the cluster's placement. The first
+    /// call hashes the labels of all series, so it yields to other tasks.
     pub async fn rows_of(&self, shards: &ShardSet) -> Postings {
         if shards.is_all() {
             return Postings::range(0..self.summary.series);

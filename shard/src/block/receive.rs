@@ -34,11 +34,16 @@ pub struct StoredFiles {
     pub last_ns: i64,
 }
 
-/// Stores files of another node in `dir`, each under the name that comes with it, which must be of
-/// the same block. `next` returns the pieces of all files in order.
+/// Stores block files that another node sends, in `dir`. `next` returns the next bytes of the
+/// files, one file after the other.
+///
+/// Each entry of `files` has a file as the sender names it, and the name that it gets here. Both
+/// names must have the same time range.
 ///
 /// # Errors
-/// Those of `next` and of the disk, or a file is corrupt or of a later version. No file is left.
+///
+/// If `next` or the disk fails, or a file is corrupt or of a later version. None of the files is
+/// left on disk then.
 pub async fn receive<E: From<BlockError>>(
     dir: &Path,
     namespace: NamespaceId,
@@ -60,7 +65,8 @@ pub async fn receive<E: From<BlockError>>(
     stored
 }
 
-/// Returns the time of the file's last sample.
+/// Receives one block file from another node, and writes it under `name`. Returns the time of its
+/// last sample.
 async fn receive_one<E: From<BlockError>>(
     out: &mut Files<'_>,
     namespace: NamespaceId,
@@ -98,7 +104,9 @@ async fn receive_one<E: From<BlockError>>(
     }
 }
 
-/// Verifies pages of the file `old`, from number `first` on, and makes them pages of `new`.
+/// Adapts `pages` of a block file, which begin with page number `first`, to the file's new `name`.
+/// A page's checksum includes a hash of the file's name, so each page is verified with the `old`
+/// hash and gets a checksum with the `new` one.
 fn rename_pages(
     pages: &mut [u8],
     first: u64,
@@ -124,7 +132,8 @@ fn rename_header(payload: &mut [u8], name: &BlockName) -> Result<(), BlockError>
     let header = header.ok_or(BlockError::Unknown("it does not begin with a header"))?;
     Content::of_version(header.version.get()).ok_or(BlockError::LaterVersion)?;
 
-    // The directory of timelines counts from the start of the block.
+    // The new name must keep the time range, because the file stores times relative to the start of
+    // its block.
     if (header.start_ns.get(), header.last_ns.get()) != (name.start_ns, name.last_ns) {
         return Err(BlockError::Unknown("it is of another block"));
     }
@@ -137,7 +146,8 @@ fn rename_header(payload: &mut [u8], name: &BlockName) -> Result<(), BlockError>
     Ok(())
 }
 
-/// The time of the last sample, from the last pages of a file that has `page_count`.
+/// Reads the time of a block file's last sample from its footer. `pages` are the file's last pages,
+/// and `page_count`, its total number of pages, is only for the error.
 fn last_ns_of(pages: &[u8], page_count: u64) -> Result<i64, BlockError> {
     let end = pages.len() - (PAGE_BYTES - PAYLOAD_BYTES);
     let footer = Footer::ref_from_bytes(&pages[end - FOOTER_BYTES..end]).ok();
@@ -146,8 +156,11 @@ fn last_ns_of(pages: &[u8], page_count: u64) -> Result<i64, BlockError> {
 }
 
 impl BlockFile {
-    /// Whether a sample of the series is in `wanted`. It is exact for small files, and may miss a
-    /// fraction of a percent in others: hashing all labels takes longer than sending the file.
+    /// Whether all of the file's series seem to be in the shards `wanted`.
+    ///
+    /// Small files are checked completely. In large ones only evenly spaced series are, so a
+    /// fraction of a percent may be in other shards. Hashing all labels would take longer than
+    /// sending the file to another node.
     #[boxed]
     pub async fn is_mostly_within(&self, wanted: &ShardSet, shards: ShardMap) -> bool {
         let count = self.summary().series;

@@ -93,9 +93,9 @@ fn a_stale_marker_costs_some_bytes() {
     let mut last = 0.0;
     let mut values: Vec<f64> = Vec::new();
     for at in 0..480_u32 {
-        // Small and large steps alternate. The encoder chooses its predictor from a sample of the
-        // steps. If the sampled steps happened to be similar, it would choose one that is worse for
-        // the rest.
+        // Small and large steps alternate on purpose. The encoder chooses its predictor from a few
+        // of the steps. With purely random steps these might happen to be similar, and it would
+        // choose a predictor that is bad for the rest.
         last += f64::from(at % 2 * 500 + random.below(500_u32));
         values.push(last);
     }

@@ -190,8 +190,9 @@ fn take_unit(mantissas: &mut [i64], apart: &mut Vec<usize>) -> (u64, i64) {
                 last = *mantissa;
             }
 
-            // An index may be listed twice: a value that is stored separately already has the
-            // previous mantissa as its placeholder, which may be one that does not fit the unit.
+            // An index may now be in `apart` twice. A value that was there before has a copy of the
+            // previous mantissa as its placeholder. If that copy does not fit the unit, the loop
+            // above has added the index again.
             apart.sort_unstable();
             apart.dedup();
         }
@@ -336,8 +337,8 @@ impl Grid {
     }
 }
 
-/// Moves each of `values` by its distance, which counts representable floats. That turns the
-/// decimals into the exact original values.
+/// Turns rounded decimals back into the exact original `values`. Each of `distances` says by how
+/// many representable floats (ULPs) the original differs from its decimal.
 fn add_distances(distances: &[i64], values: &mut [f64]) {
     for (value, &distance) in values.iter_mut().zip(distances) {
         *value = f64::from_bits(bits_at(position(value.to_bits()).wrapping_add(distance)));

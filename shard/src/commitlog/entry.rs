@@ -76,9 +76,12 @@ impl Default for Payload {
 }
 
 impl Payload {
-    /// An upper bound on the bytes that `count` samples add. `extras` of them are histograms or
-    /// have details, and their labels and histograms total `bytes`. A stamped sample counts twice
-    /// in `extras`: it may need its own section, which splits another.
+    /// An upper bound on the bytes that `count` samples add to the commit log.
+    ///
+    /// `extras` of them are histograms or have a start time or a write time (stamp). The caller
+    /// must count a sample with a stamp twice in `extras`: it may need a section (a list of samples
+    /// with one header) of its own, which splits another section in two. `bytes` is the total size
+    /// of the labels and histograms.
     #[must_use]
     pub const fn added_bytes_max(count: usize, extras: usize, bytes: u64) -> u64 {
         let samples = count as u64 * (SERIES_BYTES_MAX + SAMPLE_BYTES_MAX);
@@ -103,7 +106,8 @@ impl Payload {
         self.len() == 0
     }
 
-    /// Appends the labels of `series`, as edits of the previous ones if that is shorter.
+    /// Appends the definition of `series`, with its labels. They are stored as the difference from
+    /// the previous series' labels if that is shorter.
     pub fn series(
         &mut self,
         namespace: NamespaceId,
@@ -132,12 +136,14 @@ impl Payload {
         self.bytes.extend_from_slice(labels);
     }
 
-    /// Adds a sample to the open section.
+    /// Adds a sample to the open section: the list of samples that [`Self::end_section`] will write
+    /// under one header.
     #[inline(always)]
     pub fn sample(&mut self, sample: SeriesSample) {
         let last = self.last.replace(sample).unwrap_or(BEFORE_FIRST);
         self.section_count += 1;
-        // A fixed number of bytes takes no call, and one check of the capacity.
+        // For speed, the buffer grows by the largest size of a sample, and is truncated afterwards.
+        // A constant size needs no call of `memcpy`, and only one check of the capacity.
         let at = self.section.len();
         self.section.extend_from_slice(&[0; SAMPLE_ROOM]);
         let room = self.section.last_chunk_mut().expect("it was just added");
@@ -166,8 +172,8 @@ impl Payload {
         self.last = Some(last);
     }
 
-    /// Sets the stamp of the following samples and histograms of `namespace`. The caller must reset
-    /// it to zero.
+    /// Sets the write time (stamp) that is logged with the following samples and histograms of
+    /// `namespace`. The caller must reset it to zero after them.
     #[inline]
     pub fn set_stamp(&mut self, namespace: NamespaceId, stamp_ms: i64) {
         if stamp_ms != self.stamp_ms {
@@ -195,9 +201,11 @@ impl Payload {
         self.bytes.extend_from_slice(content);
     }
 
-    /// Appends the details of samples, each relative to the one before it.
+    /// Appends the start times of samples. Each entry is encoded as its difference from the one
+    /// before it.
     ///
     /// # Panics
+    ///
     /// If there are 2^32 or more.
     pub fn details(&mut self, namespace: NamespaceId, all: &[SeriesDetails]) {
         if all.is_empty() {
@@ -222,8 +230,8 @@ impl Payload {
         self.bytes.extend_from_slice(&encoded);
     }
 
-    /// Appends an exemplar of the series with the canonical labels `series`. The entry is
-    /// self-contained: the series need not be defined.
+    /// Appends an exemplar of the series with the canonical labels `series`. The entry includes
+    /// these labels, so the commit log need not have defined the series before.
     pub fn exemplar(&mut self, namespace: NamespaceId, series: &[u8], exemplar: &Exemplar) {
         self.bytes.push(ENTRY_EXEMPLAR);
         write_varint(&mut self.bytes, u64::from(namespace.0));
@@ -235,7 +243,8 @@ impl Payload {
         }
     }
 
-    /// Closes the section; its samples belong to `namespace`.
+    /// Writes the samples that were added since the last call as one entry (a section) of
+    /// `namespace`. Does nothing if there are none.
     pub fn end_section(&mut self, namespace: NamespaceId) {
         if self.section_count == 0 {
             return;
@@ -252,8 +261,8 @@ impl Payload {
         self.last = None;
     }
 
-    /// Appends the deletion of all samples of `series`, whose numbers ascend, in `range_ns`. All of
-    /// them are defined.
+    /// Appends an entry that deletes the samples of `series` in `range_ns`. The series' numbers
+    /// must ascend, and the commit log must already have the labels of each.
     pub fn deletion(&mut self, namespace: NamespaceId, range_ns: (i64, i64), series: &[u32]) {
         self.bytes.push(ENTRY_DELETION);
         write_varint(&mut self.bytes, u64::from(namespace.0));
@@ -318,11 +327,13 @@ fn write_sample(sample: SeriesSample, last: SeriesSample, room: &mut [u8; SAMPLE
 /// whose low four are zero. 6: all eight bytes. 7: the same as the previous sample in this section.
 const VALUE_BYTES: [u8; 8] = [0, 1, 2, 4, 6, 4, 8, 0];
 
-/// The class of a value, and the number whose low bytes are stored. Neighboring series have values
-/// of any classes, so branches on them would be mispredicted.
+/// Chooses how to store a value. Returns its class, such as zero, a small integer or the same as
+/// `last`, and a number of which the class says how many low bytes to write. It mostly avoids
+/// branches, since the class varies unpredictably from one series to the next.
 #[inline(always)]
 fn value_class(bits: u64, last: u64) -> (u8, u64) {
-    // No integer of six bytes has any of these bits, and nearly every measured fraction does.
+    // A shortcut for values that need all eight bytes (class 6). As a float, an integer of up to
+    // six bytes has zeros in its lowest six bits, which a measured fraction rarely has.
     if bits & 0x3f != 0 && bits != last {
         return (6, bits);
     }

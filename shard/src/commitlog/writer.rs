@@ -61,14 +61,17 @@ pub struct Options {
 }
 
 impl Options {
-    /// Whether a frame waits for requests that are likely to come. On a node with more cores they
-    /// wait before they wake the core (decision 0004).
+    /// Whether the commit log delays a write briefly, so that more requests share its fsync.
+    ///
+    /// On a node with more than two cores it does not, since requests are already held back before
+    /// they are sent to the core (decision 0004).
     #[must_use]
     pub const fn gathers_requests(&self) -> bool {
         self.shards.core_count <= 2
     }
 
-    /// Bytes to reserve for a segment that must hold a frame of at least `bytes`: whole blocks.
+    /// The disk space to reserve for a segment of the commit log, such that a write (frame) of
+    /// `bytes` fits. It is rounded up to whole disk blocks.
     pub(super) fn segment_room(&self, bytes: u64) -> u64 {
         let least = bytes + 2 * frame::SEGMENT_HEADER_BYTES as u64;
         self.segment_bytes.max(least).next_multiple_of(BLOCK_BYTES as u64)
@@ -88,8 +91,10 @@ const WRITE_AHEAD_BYTES: u64 = 4 << 20;
 /// How often a buffered log is synced.
 const BUFFERED_SYNC_EVERY: Duration = Duration::from_secs(1);
 
-/// The default of [`Options::segment_bytes`] on a node with so many cores. Each reserves its
-/// segment with its first write.
+/// The default of [`Options::segment_bytes`] on a node with this many `cores`.
+///
+/// It shrinks with more cores, because each core reserves the disk space of a whole segment at its
+/// first write.
 #[must_use]
 pub fn segment_bytes(cores: usize) -> u64 {
     let share = OPEN_SEGMENTS_BYTES / cores.next_power_of_two() as u64;
@@ -230,7 +235,8 @@ struct Inner {
 pub struct CommitLog(Rc<Inner>);
 
 impl CommitLog {
-    /// A log that begins segment 0 of its epoch with its first frame.
+    /// Creates a commit log without touching the disk. Its first segment file is created when there
+    /// is something to write.
     #[must_use]
     pub fn new(options: Options) -> Self {
         let state = State {
@@ -258,7 +264,8 @@ impl CommitLog {
         }))
     }
 
-    /// The payload to append to. The caller must end its section before it releases the payload.
+    /// The buffer of entries that the next write to the commit log will contain. After adding
+    /// samples, call [`Payload::end_section`] before dropping the returned guard.
     #[must_use]
     pub fn pending(&self) -> RefMut<'_, Payload> {
         RefMut::map(self.0.state.borrow_mut(), |state| &mut state.pending)
@@ -288,7 +295,8 @@ impl CommitLog {
         }
     }
 
-    /// Whether the next segment's file is needed now, in whatever state it is.
+    /// Whether the task that prepares the next segment's file should stop early, because the writer
+    /// is waiting for that file or the log is closing.
     pub(super) fn is_next_wanted(&self) -> bool {
         let state = self.0.state.borrow();
         state.closing || matches!(state.next, NextSegment::Begun { hurry: true, .. })
@@ -545,7 +553,8 @@ impl Writer {
         state.place.offset = Some(offset);
         state.place.writing = 0;
 
-        // The memory of one huge request is not kept forever.
+        // The buffer is reused for the next write, unless a huge request has made it so large that
+        // keeping it would waste memory.
         if frame.capacity() <= 2 * self.log.0.options.pending_bytes_max {
             state.spare = frame;
         }
@@ -662,8 +671,8 @@ impl Writer {
         self.begin(bytes).await
     }
 
-    /// Begins the next segment. The file gets its name last, so a segment always has a whole
-    /// header.
+    /// Begins the next segment of the commit log. The file is renamed to the segment's name only
+    /// after its header is written, so even after a crash a segment has a whole header.
     async fn begin(&mut self, bytes: u64) -> Result<(), LogFailed> {
         debug_assert!(self.open.is_none(), "a segment is sealed before the next begins");
 
@@ -704,8 +713,9 @@ impl Writer {
     }
 
     /// Takes or prepares the file for segment `id`, writes the header and renames it. Until the
-    /// rename the file holds nothing, so a full disk is not fatal: another file is started once
-    /// there is space. Requests are rejected long before that ([`reserve`]).
+    /// rename the file holds no samples, so a full disk is not fatal: this retries until there is
+    /// space. Normally it does not come to that, since requests are rejected as soon as no space
+    /// can be reserved for them ([`reserve`]).
     async fn make_segment(&self, id: SegmentId, room: u64) -> io::Result<(Output, u64)> {
         let options = &self.log.0.options;
         let header = SegmentHeader {
@@ -739,7 +749,9 @@ impl Writer {
         }
     }
 
-    /// The operating system may have dropped what it could not write, so nothing is retried.
+    /// The error with which the log fails for good after the operation `what` has failed. A retry
+    /// would be unsafe, since the operating system may have dropped the data that it could not
+    /// write.
     fn failure(&self, what: &str, error: &io::Error) -> LogFailed {
         let Options { core, dir, .. } = &self.log.0.options;
         LogFailed::after(format_args!("{what} in {} (core {core})", dir.display()), error)

@@ -123,8 +123,8 @@ fn deleting_a_namespace_drops_its_exemplars() {
     assert_eq!(all(&exemplars, (0, 10)), [named("a", &[1, 3])]);
 }
 
-/// New exemplars are in the log before older ones, which are written again at a cut, and what both
-/// parts of a log have is there twice.
+/// At each flush, the stored exemplars are written to the commit log again, so that its earlier
+/// part can be deleted. So a replay may see old exemplars after newer ones, and see some twice.
 #[test]
 fn replay_restores_exemplars_in_any_order() {
     let mut exemplars = keeping(100);
@@ -176,7 +176,8 @@ fn out_of_order_exemplars_are_inserted_in_order() {
     assert_eq!(all(&exemplars, (0, 100)), [named("a", &[20, 30, 40, 50])]);
     assert_eq!(all(&exemplars, (25, 45)), [named("a", &[30, 40])]);
 
-    // There are as many as allowed. The first to go is the one that came first, which is newer.
+    // The storage is full. The next exemplar to be evicted is the one that arrived first, at time
+    // 50. That is newer than time 10, so the exemplar at time 10 is rejected instead.
     assert_eq!(add(&mut exemplars, "a", 10), ExemplarOutcome::Rejected);
     assert_eq!(add(&mut exemplars, "a", 60), ExemplarOutcome::New);
     assert_eq!(all(&exemplars, (0, 100)), [named("a", &[20, 30, 40, 60])]);

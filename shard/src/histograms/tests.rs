@@ -17,7 +17,8 @@ fn histogram(number: i32) -> Histogram {
     Histogram { count, sum: count, positive: vec![(3, count)], ..Histogram::default() }
 }
 
-/// What counts of `series` if every time has a sample that stands for a histogram.
+/// Reads the histograms of `series`, as if the series had a histogram's placeholder float at each
+/// of `times`. Returns the time and the sum of each histogram.
 fn read(histograms: &Histograms, series: u32, times: impl Iterator<Item = i64>) -> Vec<(i64, f64)> {
     let mut runs = Runs::default();
     times.for_each(|ts_ns| runs.push(ts_ns, PLACEHOLDER));
@@ -73,7 +74,8 @@ impl Store {
         Self(store, WriteBatch::default())
     }
 
-    /// Writes one sample; returns how many bytes the log got.
+    /// Writes one sample: a float for `Ok`, or the test histogram with that number for `Err`.
+    /// Returns how many bytes that adds to the commit log.
     fn write(&mut self, ts_ns: i64, what: Result<f64, i32>) -> usize {
         let Self(store, batch) = self;
         batch.clear();

@@ -68,7 +68,8 @@ fn the_longest_labels_round_trip() {
     let longest = with(60_000, 11_000 + LABEL_BLOCK_BYTES_MAX - with(60_000, 11_000).len());
     assert_eq!(longest.len(), LABEL_BLOCK_BYTES_MAX);
 
-    // Short ones after long ones, too: what they share lies beyond 64 KiB of the base.
+    // Short label sets also follow long ones. A set is stored by referring to the labels that it
+    // shares with an earlier one, and here these lie more than 64 KiB into that earlier set.
     let all = [with(1, 1), with(2, 5000), with(60_000, 5000), with(3, 5000), longest];
     let mut store = LabelStore::default();
     let stored = all.each_ref().map(|labels| store.push(labels));
@@ -108,7 +109,8 @@ fn labels_outlive_the_base_that_they_had() {
 #[test]
 fn picked_labels_are_those_of_each_series() {
     let mut random = Random::new("picked_labels_are_those_of_each_series");
-    // Two namespaces have different labels at the same places.
+    // Two stores, as for two namespaces, have different labels at the same offsets. A picker that
+    // reads from both must not confuse them.
     let mut stores = [LabelStore::default(), LabelStore::default()];
     let all: Vec<_> = (0..2000).map(|at| (at % 2, any_series(&mut random))).collect();
     let stored: Vec<_> = all.iter().map(|(store, labels)| stores[*store].push(labels)).collect();

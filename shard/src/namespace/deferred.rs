@@ -43,9 +43,11 @@ impl DeferredWrite {
 }
 
 impl NamespaceStore {
-    /// Queues the samples of writes from now on, until [`Self::store_deferred`] has stored all.
+    /// From now on queues the samples of writes instead of storing them, as is needed while the
+    /// commit log is replayed. That ends when [`Self::store_deferred`] has emptied the queue.
     ///
     /// # Panics
+    ///
     /// On a replica, which must compare a write with what it has before it responds.
     pub fn defer_writes(&mut self) {
         assert!(!self.volumes.is_replica(), "a replica replays before it accepts writes");

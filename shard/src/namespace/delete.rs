@@ -32,7 +32,7 @@ impl NamespaceStore {
         range_ns: (i64, i64),
         payload: &mut Payload,
     ) -> Result<(), CorruptStream> {
-        // Some may have moved since they were found.
+        // An eviction may have renumbered some of the series since the caller found them.
         let mut series: Vec<u32> = series.iter().map(|series| self.follow_move(*series)).collect();
         series.sort_unstable();
         for series in &series {
@@ -108,7 +108,9 @@ impl NamespaceStore {
         self.histograms.iter_mut().try_for_each(|histograms| histograms.delete(series, is_gone))
     }
 
-    /// Notes in which blocks memory has no samples of `series`, whose streams are all closed.
+    /// After a deletion, removes `series` from the list of series of each block in which it has no
+    /// sample left in memory. The series must have no open compressed stream, since only closed
+    /// ones are examined.
     fn set_idle_where_empty(&mut self, series: u32) {
         let late = self.late.iter().flat_map(|late| late.times(series));
         let late = late.map(|ts_ns| self.blocks.number_of(ts_ns));
@@ -119,7 +121,8 @@ impl NamespaceStore {
         self.has_idle = true;
     }
 
-    /// Applies the last freeze to a series, if it has not seen it yet.
+    /// The start of a flush sets the samples of all series aside (freezes them), but each series is
+    /// updated only when it is next used. This does that update for `series`, if it is still due.
     pub(super) fn catch_up(&mut self, series: u32) {
         let (hot, cold) = self.table.entry(series);
         if hot.is_behind(self.is_odd) {

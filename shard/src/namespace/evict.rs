@@ -75,8 +75,10 @@ fn union(mut a: Vec<String>, b: Vec<String>) -> Vec<String> {
 }
 
 impl NamespaceStore {
-    /// The next part of the values of a label, as in [`Index::next_label_values`]. An eviction may
-    /// begin or end between two parts, and a value may then be in both.
+    /// The next batch of the values of label `name`, as in [`Index::next_label_values`].
+    ///
+    /// An eviction of series rebuilds the index. If one begins or ends between two calls, both may
+    /// return the same value.
     pub fn next_label_values(
         &self,
         name: &str,
@@ -125,8 +127,10 @@ impl NamespaceStore {
         self.moves
     }
 
-    /// Whether evicting `unused` series is worthwhile. It never is below `unused_min`. At the
-    /// series limit the threshold is lower, because new series are being rejected.
+    /// Whether evicting `unused` series is worthwhile.
+    ///
+    /// Normally they must be at least `unused_min`, and over a quarter of all series. Near the
+    /// limit on series, where new ones are about to be rejected, over a sixteenth is enough.
     #[must_use]
     pub fn is_eviction_due(&self, unused: u32, unused_min: u32) -> bool {
         let count = self.series_count();
@@ -191,8 +195,10 @@ impl NamespaceStore {
         self.details.iter_mut().for_each(|details| details.rename(series, ordinal));
         self.stamps.iter_mut().for_each(|stamps| stamps.rename(series, ordinal));
 
-        // Restore the link from a series to its usual successor in writes. Senders repeat their
-        // series in the order of their first arrival, so the successor is mostly the next to move.
+        // Each series links to the one that usually follows it in writes, and renumbering breaks
+        // that link. It is restored if this series is the successor of the one renumbered just
+        // before. That is the usual case, since senders keep the order in which their series first
+        // arrived, which is also the order of the numbers.
         let Some(eviction) = &mut self.eviction else { return };
         let (awaited, previous) = std::mem::replace(&mut eviction.last, (successor, ordinal));
         if awaited == series {

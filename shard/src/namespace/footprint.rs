@@ -106,9 +106,11 @@ impl NamespaceStore {
         self.frozen_index = FrozenIndex::of(&self.index);
     }
 
-    /// The memory that the running flush has yet to allocate. The estimate falls from the flush's
-    /// total to half of it as series are copied, since at least half is resident by the last
-    /// series.
+    /// An estimate of the memory that the running flush has yet to allocate.
+    ///
+    /// It begins as the flush's estimated total, and falls to half of that as the series are
+    /// copied. By the last series at least half is allocated, and so shows in the process' used
+    /// memory.
     #[must_use]
     pub fn running_flush_bytes(&self) -> u64 {
         let FrozenFlush { bytes, series, copied } = self.frozen_flush;
@@ -143,8 +145,10 @@ impl NamespaceStore {
         of_old + of_new + first_bytes + buffer_bytes + all * ORDER_BYTES
     }
 
-    /// About the memory that an eviction takes to move the series that are `staying`. Their labels
-    /// are copied, and the distinct ones again for the index.
+    /// About the extra memory that an eviction needs for the series that are `staying`.
+    ///
+    /// It copies them into a new series table and a new index. The table takes all their labels,
+    /// and the index each distinct label once more.
     #[must_use]
     pub fn moving_bytes(&self, staying: SeriesSize) -> u64 {
         staying.bytes() + staying.label_bytes.min(self.index.memory_bytes())

@@ -65,8 +65,8 @@ impl NamespaceStore {
         self.late.rotate_left(1);
         self.histograms.rotate_left(1);
 
-        // The rotation reuses the buffers of the oldest flushed samples, in which entries of
-        // evicted series may remain.
+        // The rotation has turned the buffers of the oldest flush into those for new samples. They
+        // are cleared, since they may still have entries of evicted series.
         self.histograms[State::Current as usize].clear();
         self.details.rotate_left(1);
         self.details[State::Current as usize].clear();
@@ -147,7 +147,8 @@ impl NamespaceStore {
         let details = out.details.len();
         out.details.extend(self.details[State::Frozen as usize].of(series));
         if self.volumes.is_replica() {
-            // On a replica the latest start time of a sample wins.
+            // If a replica has several start times for one sample, the latest must win. The last
+            // entry wins when they are decoded, so they are sorted.
             out.details[details..].sort_by_key(|run| run.details.start_ms);
         }
 

@@ -173,7 +173,8 @@ impl NamespaceStore {
 
         for state in State::ALL {
             for held_as in held_as(state, hot.is_behind(self.is_odd)) {
-                // From the end, since most queries are about the last hour.
+                // The chunks are searched from the newest back, since most queries are about the
+                // last hour.
                 let parts = cold.parts(*held_as);
                 let too_early = parts.iter().rposition(|part| part.last_ts_ns < range_ns.0);
                 for part in &parts[too_early.map_or(0, |at| at + 1)..] {

@@ -32,8 +32,10 @@ impl<'a> ReplicaWrite<'a> {
 }
 
 impl NamespaceStore {
-    /// Stores a sample and appends it to `payload`, if it changes anything and need not be handed
-    /// back.
+    /// On a replica: stores a sample and appends it to the commit log's `payload`, unless it is
+    /// deleted or loses to the stored sample with the same time. If downsampling rules drop its
+    /// series, or have not been matched against it yet, a float is returned in
+    /// `written.handed_back` instead.
     #[inline(always)]
     pub(super) fn write_joined(
         &mut self,
@@ -84,8 +86,8 @@ impl NamespaceStore {
         }
     }
 
-    /// Like `write_joined`, for a histogram with these canonical bytes. Returns whether it was
-    /// stored.
+    /// On a replica: stores and logs a histogram with the encoded bytes `content`. Returns false if
+    /// it is invalid, or changes nothing because of the stored sample with the same time.
     #[cold]
     fn write_joined_histogram(
         &mut self,
@@ -133,12 +135,15 @@ impl NamespaceStore {
         let deleted_ms = taking.map(|cover| cover.stamp_ms).max();
         self.superseded_by = self.superseded_by.max(deleted_ms);
 
-        // The series may have been added for this sample. Searches have to leave it out.
+        // If this deleted sample has created its series, the series now has no samples. The flag
+        // tells searches to filter such series out.
         self.has_idle |= deleted_ms.is_some();
         deleted_ms.is_some()
     }
 
-    /// Adds a sample to memory with its content and its stamp; false if that would change nothing.
+    /// On a replica: adds a sample to memory, with its `histogram` and its write time (stamp), if
+    /// any. Returns false, and adds nothing, if the stored sample with the same time wins or is
+    /// equal.
     #[inline(always)]
     pub(super) fn join(
         &mut self,
@@ -166,8 +171,8 @@ impl NamespaceStore {
         if let Some(histogram) = histogram {
             return self.push_histogram(series, ts_ns, histogram);
         }
-        // A float with the bits of the placeholder would be mistaken for a histogram that it
-        // replaces.
+        // This sample is a float that happens to have the bits of a histogram's placeholder. Any
+        // histogram at the same time is deleted, or reads would return it instead of the float.
         for held in &mut self.histograms {
             if held.find(series, ts_ns).is_some() {
                 self.stats.broken_streams +=
@@ -176,12 +181,15 @@ impl NamespaceStore {
         }
     }
 
-    /// Whether a sample outranks what memory has at its time, or is the same with a later start.
+    /// Whether a sample must be stored, given what memory has at the same timestamp. It must if
+    /// there is nothing, if it ranks higher (by write time, then by value), or if it is equal but
+    /// has a later start time.
     #[inline(never)]
     fn outranks_memory(&mut self, series: u32, ts_ns: i64, rank: Rank<'_>, start_ms: i64) -> bool {
         let mut stamps = self.stamps.iter().flat_map(|stamps| stamps.of(series, (ts_ns, ts_ns)));
         if rank.stamp_ms > 0 && stamps.all(|held| held.stamp_ms < rank.stamp_ms) {
-            // The stamp decides, so no stream has to be searched.
+            // The sample's write time (stamp) is later than any stored for this timestamp. So it
+            // wins, and the stored value need not be decoded.
             return true;
         }
 

@@ -90,7 +90,8 @@ fn a_sender_that_does_not_sort_its_labels_is_followed_too() {
         assert_eq!(store_all(&mut store, &batch, &mut Payload::default()).counts.accepted, 3);
     };
     (0..10).for_each(|round| write_unsorted(["a", "b", "c"], round));
-    // Another series with as many label bytes must not be taken for the successor.
+    // The store expects `b` after `a`. It must not mistake `x`, whose labels have the same length,
+    // for `b`.
     write_unsorted(["a", "x", "c"], 10);
 
     assert_eq!(store.stats().found.followed, 18);
@@ -246,8 +247,8 @@ fn expired_blocks_are_dropped_and_searches_keep_to_their_range() {
     assert_eq!(store.search(&all, NOW - 47 * hour, NOW).len(), 1);
 }
 
-/// Whatever the block size was when a sample came, and whatever it is now: it is found and read, by
-/// itself and among all others, as if nothing had changed.
+/// The block size changes repeatedly between writes. Every sample must still be found and read,
+/// both by a query for its own time and by one for all times.
 #[test]
 fn repeated_option_changes_do_not_change_results() {
     let mut random = Random::or_seed("options_that_change", 11);
@@ -313,7 +314,8 @@ fn a_block_that_was_dropped_takes_samples_again() {
 /// Samples of one series, by time in ns.
 type Samples = Map<i64, u64>;
 
-/// Ends a generation and adds what a flush would write of it to `files`.
+/// Simulates a flush: adds the samples written since the last one to `files`. Then drops the
+/// previous flush's samples from memory, and with `drops_all` this one's too.
 fn flush(store: &mut NamespaceStore, files: &mut Map<Vec<u8>, Samples>, drops_all: bool) {
     store.freeze();
     let mut batch = FrozenBatch::default();
@@ -328,8 +330,9 @@ fn flush(store: &mut NamespaceStore, files: &mut Map<Vec<u8>, Samples>, drops_al
     }
 }
 
-/// Whatever is sent again, and whatever a flush has taken away meanwhile: block files and memory
-/// together have the last value of each time. What memory had is not logged again.
+/// Samples are sent again at random, with flushes in between. Block files and memory together must
+/// have the last value written for each time. A duplicate of a sample that is still in memory must
+/// not be written to the commit log again.
 #[test]
 fn samples_sent_again_are_neither_lost_nor_kept_twice() {
     const STEP: i64 = 1_000_000;
@@ -343,7 +346,8 @@ fn samples_sent_again_are_neither_lost_nor_kept_twice() {
         let mut front = NOW - 10_000 * STEP;
         let mut sent = Vec::new();
 
-        // Long runs, short ones, and hardly any.
+        // The number of distinct values decides whether runs of equal values are long, short or
+        // rare.
         let values = [1, 2, 50][random.below(3)];
 
         for _ in 0..random.below(3_000) {
@@ -382,8 +386,9 @@ fn samples_sent_again_are_neither_lost_nor_kept_twice() {
     assert!(known > 10_000, "{known} were known");
 }
 
-/// The last sample is overwritten in several generations, of which some are folded and some leave
-/// memory. Every value that differs from the one before it is stored.
+/// The newest sample is overwritten again and again. In between there are flushes, which drop
+/// samples from memory, and merges of out-of-order samples into the compressed streams. The last
+/// value written must always be the one that is read, even if it repeats an older one.
 #[test]
 fn a_last_value_that_comes_back_is_stored_whatever_was_flushed() {
     let mut random = Random::new("a_last_value_that_comes_back");
@@ -441,8 +446,9 @@ fn duplicates_cost_no_memory_and_are_not_logged() {
     assert!(store.memory_bytes() - held < 50 * 200, "{} more", store.memory_bytes() - held);
 }
 
-/// Requests of a load arrive in any order, some twice, and some with other values. A search for any
-/// of their times finds the series, and a request that is repeated is not logged.
+/// The requests of a bulk import arrive in any order, some twice, and some with other values. A
+/// search for any of their times finds the series, and an exact repetition of a request is not
+/// written to the commit log.
 #[test]
 fn requests_in_any_order_are_stored_once() {
     const STEP: i64 = 20_000_000_000;
@@ -488,7 +494,8 @@ fn details_sent_again_are_not_logged_again() {
     let mut store = store(ONE);
     let at = |n: i64| NOW + n * 1_000_000;
 
-    // How many bytes a sample of the series and its start add to the log.
+    // Writes a sample, and then the same sample with a start time. Returns how many bytes each of
+    // the two writes adds to the commit log.
     let mut write_with = |n: i64, start_ms: i64| {
         let mut request = request(&[("a", at(n), 1.0)]);
         let mut payload = Payload::default();
@@ -516,7 +523,8 @@ fn details_sent_again_are_not_logged_again() {
 #[test]
 fn memory_counts_the_samples_of_closed_streams() {
     let mut random = Random::new("memory_counts_the_samples_of_closed_streams");
-    // Few series are all counted, of many only some.
+    // With few series the memory of each is counted. With many, it is extrapolated from some of
+    // them. Both cases are tested.
     for (count, rounds) in [(100, 5_000), (1_500, 520)] {
         let names: Vec<String> = (0..count).map(|number| format!("series{number}")).collect();
         let mut store = store(ONE);

@@ -81,7 +81,8 @@ impl NamespaceStore {
             if appended > 0 {
                 payload.samples(rest[..appended].iter().map(by_ordinal));
             }
-            // The sample that ended the loop is stored already, and so is not logged.
+            // If the loop above ended early, it was at a duplicate of a stored sample. That sample
+            // is skipped, and not written to the commit log.
             rest = rest.get(appended + 1..).unwrap_or_default();
         }
         payload.end_section(self.id);
@@ -93,7 +94,8 @@ impl NamespaceStore {
         written
     }
 
-    /// Compiled twice, so that the loop of a single node has nothing of replicas in it.
+    /// Stores and logs samples of any kind. `IS_REPLICA` is a const parameter, so that the loop of
+    /// a standalone node is compiled without the code for replicas.
     fn write_as<const IS_REPLICA: bool>(
         &mut self,
         samples: SampleRange<'_>,
@@ -109,7 +111,8 @@ impl NamespaceStore {
         let mut previous = NO_SUCCESSOR;
         let mut followed = 0;
 
-        // The last label bytes that were found. An import has many samples for each.
+        // Caches the last reference to labels that was looked up, with its series number. In an
+        // import, many consecutive samples have the same labels.
         let mut found = (SeriesRef::ordinal(0), 0);
         let mut lookahead = Lookahead::default();
 
@@ -138,7 +141,8 @@ impl NamespaceStore {
             previous = series;
 
             if IS_REPLICA {
-                // Compiled twice, so that the usual sample has no steps for histograms and stamps.
+                // Both arms call the same inlined function. With a literal `None`, the compiler
+                // makes a copy for plain floats that lacks the code for histograms and write times.
                 let joining = &mut joining;
                 let written = &mut written;
                 match extra {
@@ -174,10 +178,12 @@ impl NamespaceStore {
         written
     }
 
-    /// Stores a float, unless it has to be handed back. Returns whether it is stored, now or as a
-    /// duplicate.
+    /// Stores a float sample, and returns true, also for a duplicate. If downsampling rules drop
+    /// its series, or have not been matched against it yet, it puts the sample into
+    /// `written.handed_back` for the caller instead, and returns false.
     ///
-    /// All that the usual sample needs is inlined here: calls took a quarter of its time.
+    /// Everything on the common path is inlined, since function calls would take a quarter of its
+    /// time.
     #[inline(always)]
     fn write_float(
         &mut self,
@@ -208,21 +214,24 @@ impl NamespaceStore {
         true
     }
 
-    /// The route of a sample of `series` that is written now.
+    /// What happens to a sample of `series` that is written now, according to downsampling: it is
+    /// stored, stored and aggregated, or returned to the caller without being stored.
     #[inline]
     pub(super) fn present_route(&mut self, series: u32) -> SampleRoute {
         match self.aggregate_mode {
             AggregateMode::Off => SampleRoute::Stored,
             AggregateMode::ByRoute => self.table.hot(series).route(),
             AggregateMode::Only => {
-                // Searches have to leave the series out that has no samples here.
+                // The sample is not stored, so its series may exist without samples. The flag tells
+                // searches to filter such series out.
                 self.has_idle = true;
                 SampleRoute::HandedBack
             }
         }
     }
 
-    /// Stores native histograms, and then the details of all samples.
+    /// Stores the native histograms of a write, and then the start times of all its samples that
+    /// have one.
     #[cold]
     fn write_extras(
         &mut self,
@@ -258,8 +267,8 @@ impl NamespaceStore {
         self.write_details(with_details.map(details_of).collect(), payload);
     }
 
-    /// Notes the details of samples and appends them to `payload`, unless they are already stored.
-    /// The samples must have been written before.
+    /// Records the start times of samples and appends them to the commit log's `payload`, except
+    /// those that are stored already. The samples themselves must have been written before.
     pub(super) fn write_details(&mut self, mut all: Vec<SeriesDetails>, payload: &mut Payload) {
         all.retain(|one| {
             let is_new = !self.has_details(*one);

@@ -8,7 +8,7 @@ use m3_testing::Random;
 
 const EVER: (i64, i64) = (i64::MIN, i64::MAX);
 
-/// Samples of all kinds, settled.
+/// Random samples of one series, with floats, histograms and start times, already finalized.
 fn samples(random: &mut Random) -> Runs {
     let mut runs = Runs::default();
     runs.want_details(true);
@@ -115,7 +115,8 @@ fn corrupt_bytes_do_not_panic() {
     }
 }
 
-/// A few bytes can stand for very many samples.
+/// Run-length encoding lets a few bytes expand to very many samples. Reading must fail once there
+/// are more samples than the header announces.
 #[test]
 fn samples_are_counted_while_they_are_read() {
     let mut bytes = vec![0, 0, 0, 0, 0];

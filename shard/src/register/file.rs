@@ -41,7 +41,9 @@ pub struct RegisterFile {
 }
 
 impl RegisterFile {
-    /// Writes a new register into the log's directory `dir`, replacing the core's earlier one.
+    /// Writes a core's register, its list of the files that must exist, into the commit log's
+    /// directory `dir`. It replaces the core's earlier one.
+    ///
     /// First syncs `dir` and `block_dirs`: the listed files exist, but a killed process may have
     /// left their names unsynced.
     #[boxed]
@@ -81,7 +83,9 @@ impl RegisterFile {
         self.register.borrow().logs.keys().copied().collect()
     }
 
-    /// Durably records a change. Call it before removing the files that the change makes obsolete.
+    /// Durably records a change in the register, the core's list of the files that must exist. Call
+    /// it before removing the files that the change makes obsolete.
+    ///
     /// If the write fails, as on a full disk, the register is removed until a later change can be
     /// written.
     #[boxed]
@@ -132,7 +136,7 @@ impl RegisterFile {
     }
 }
 
-/// Removes a register that is out of date.
+/// Removes an outdated register: a core's list of the files that must exist.
 async fn remove(path: &Path) {
     for _ in 0..REMOVALS {
         match file::remove(path).await {
@@ -157,8 +161,8 @@ pub async fn write_to(dir: &Path, register: &Register) -> io::Result<()> {
     written.map_err(|error| io::Error::other(error.to_string()))
 }
 
-/// Reads the registers in the commit log directory `dir`. An unusable one is skipped with a
-/// warning.
+/// Reads the registers, in which each core lists the files that must exist, from the commit log
+/// directory `dir`. An unusable one is skipped with a warning.
 #[boxed]
 pub async fn read_all(dir: &Path) -> io::Result<Vec<RegisterHistory>> {
     let mut found = Vec::new();
@@ -181,7 +185,8 @@ pub async fn read_all(dir: &Path) -> io::Result<Vec<RegisterHistory>> {
     Ok(found)
 }
 
-/// Removes the registers of cores that this run does not have.
+/// Removes the registers (lists of the files that must exist) that an earlier run with more cores
+/// has left for the cores from `core_count` on.
 #[boxed]
 pub async fn remove_others(dir: &Path, core_count: u16) -> io::Result<()> {
     for entry in file::list_dir(dir).await? {

@@ -137,10 +137,10 @@ fn missing(
     }
 
     // At a start, each core writes its register (its list of files that must exist) before any file
-    // changes. So once all cores of the last run have a register, ignore the others. Until then the
-    // earlier registers apply too. The core count is compared as well: a start that ended before it
-    // wrote a segment has the same epoch as the next start, and may have left registers for more
-    // cores.
+    // changes. So once all cores of the last run have a register, those of earlier runs are
+    // ignored; until then they apply too. A run is identified by its epoch (the number of its
+    // commit log) and its core count. The epoch alone is not enough: a run that ended before it
+    // wrote any segment has the same epoch as the next, and may have had more cores.
     let is_of_last = |history: &RegisterHistory| {
         let RegisterOwner { epoch, core_count, .. } = history.register.owner;
         (epoch, core_count) == (last.epoch, last.core_count)
@@ -207,9 +207,10 @@ impl Checker<'_> {
         others.map(|(_, found)| *found).filter(move |found| found.part == name.part)
     }
 
-    /// Whether `file` was compacted after the register (the list of files that must exist) was
-    /// copied, in a copy of a running node's directory. That is so if an unlisted compacted file
-    /// covers its time range, and is at its position in write order or later.
+    /// Whether `file` is missing only because it was compacted into another file. In a copy of a
+    /// running node's directory, that can happen after the register (the list of files that must
+    /// exist) was copied. It is assumed if an unlisted compacted file covers the time range of
+    /// `file`, and is at its position in write order or later.
     fn is_merged_since(&self, file: &NamespaceFile) -> bool {
         let place = |name: &BlockName| (name.volume.epoch, name.volume.number);
         let is_later = |other: BlockName| {

@@ -17,7 +17,8 @@ struct FullSample<'a> {
 }
 
 impl FullSample<'_> {
-    /// Merges two samples with the same timestamp: the higher rank wins, with the later start time.
+    /// Merges two samples with the same timestamp. The one with the later write time wins, or else
+    /// the one with the larger value bits. The result gets the later of the two start times.
     fn join(self, other: Self) -> Self {
         let start_ms = max_by_key(self.start_ms, other.start_ms, |ms| (*ms != 0, *ms));
         Self { rank: max_by(self.rank, other.rank, Rank::compare), start_ms, ..self }
@@ -25,7 +26,7 @@ impl FullSample<'_> {
 }
 
 impl Runs {
-    /// Adds stamps of samples. Of several with one timestamp the last wins.
+    /// Adds the write times (stamps) of samples. If a sample gets several, the last one added wins.
     pub fn push_stamps(&mut self, stamps: impl IntoIterator<Item = Stamp>) {
         self.stamps.extend(stamps);
     }
@@ -62,8 +63,9 @@ impl Runs {
     /// Merges in the samples of the same series from another replica or another local source. Both
     /// must be finalized.
     ///
-    /// Of two samples with the same time, the one with the higher stamp wins, then the one whose
-    /// value has the larger bits. The winner gets the later start time of the two.
+    /// Of two samples with the same timestamp, the one with the later write time (stamp) wins, or
+    /// else the one whose value has the larger bits. The winner gets the later start time of the
+    /// two.
     pub fn unite(&mut self, other: &Self) {
         let Some(first_ns) = other.times.first().filter(|_| !self.is_same(other)) else { return };
         let is_plain = |runs: &Self| runs.details.is_empty() && runs.histograms.is_empty();

@@ -15,7 +15,8 @@ impl BlockFile {
     /// The bytes that [`Self::check_piece`] reads.
     pub const CHECKED_PIECE_BYTES: u64 = PAGES_AT_ONCE * PAGE_BYTES as u64;
 
-    /// Verifies the checksums of the file's MiB number `piece`. Does nothing beyond the end.
+    /// Verifies the checksums in one MiB of the file: the one that begins `piece` MiB from its
+    /// start. Does nothing if the file ends before that.
     #[boxed]
     pub async fn check_piece(&self, piece: u64) -> Result<(), BlockError> {
         let first = piece.saturating_mul(PAGES_AT_ONCE);

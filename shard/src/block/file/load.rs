@@ -167,9 +167,9 @@ impl BlockFile {
         heads
     }
 
-    /// Of the value columns with the indexes `heads`, only the head was read, which locates the
-    /// column's pages. This reads the pages with the wanted samples. Head and pages then replace
-    /// the column in `loaded`.
+    /// Finishes reading the value columns at the indexes `heads`. So far only their heads were
+    /// read, which say where the columns' pages are. This reads the pages with the wanted samples,
+    /// and stores head and pages together as the column's bytes in `loaded`.
     async fn complete_heads(
         &self,
         access: Access<'_>,
@@ -345,7 +345,7 @@ impl LoadedRows {
         &self.timelines[find.expect("loaded with its series")]
     }
 
-    /// The number of samples of series `row` in the range, with deleted ones.
+    /// The number of samples of series `row` in the loaded time range, including deleted ones.
     #[must_use]
     pub fn count(&self, row: u32) -> usize {
         let Ok(at) = self.places.binary_search_by_key(&row, |(row, _)| *row) else { return 0 };

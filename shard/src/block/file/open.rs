@@ -200,7 +200,8 @@ impl BlockFile {
         let identity = name.identity(namespace);
         let page_count = pages::count(file.len().await?)?;
 
-        // First the header, since a later version may have another footer.
+        // The header is read first, to check the format version: a later version may have a
+        // different footer.
         let header = read_header(&file, identity, name.is_stub()).await?;
         if let Some(content) = Content::of_version(header.version.get()) {
             let has_stamp = content >= Content::Stamps;

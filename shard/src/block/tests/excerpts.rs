@@ -47,7 +47,9 @@ const fn time_of(position: usize) -> i64 {
     START_NS + position as i64 * STEP_NS
 }
 
-/// Opens the stub of an object with these columns, each of [`SAMPLES`] values and their details.
+/// Builds a block file as an object of an in-memory bucket, and opens it through its stub (its
+/// local index). Each of `columns` is a series: [`SAMPLES`] values with their start and write
+/// times.
 async fn object_of(dir: &Path, columns: &[(Vec<f64>, Vec<Details>)]) -> BlockFile {
     let name = BlockName { volume: Volume::of_stub(1, 1), ..name(0) };
     let descriptor = Descriptor {
@@ -85,7 +87,8 @@ async fn object_of(dir: &Path, columns: &[(Vec<f64>, Vec<Details>)]) -> BlockFil
     BlockFile::open_with(path, (NAMESPACE, &name), Some(reader), Rc::default()).await.unwrap()
 }
 
-/// None, a few that fit into the head of a column, or so many that they do not.
+/// Random start times and write times (stamps) for one series. No sample has a stamp, or so few
+/// that the stamps fit into the head of the series' column, or so many that they do not.
 fn random_details(random: &mut Random) -> Vec<Details> {
     let one_in = random.of(&[usize::MAX, 5_000, 2]);
     let start_ms = random.of(&[0, 1_700_000_000_000]);

@@ -50,7 +50,8 @@ impl Widths {
         Self { counts, occurring, count }
     }
 
-    /// The widths that occur, and zero, from the widest down; each with its count.
+    /// Each bit width that some number has, from the widest down, with the count of such numbers.
+    /// The width zero always comes last, even if no number has it.
     fn descending(&self) -> impl Iterator<Item = (usize, usize)> {
         let without_widest = |left: &u64| Some(left ^ 1 << left.checked_ilog2()?);
         let widths = std::iter::successors(Some(self.occurring), without_widest).map(width);
@@ -77,7 +78,8 @@ impl Widths {
     /// highest bits down. `best[i]` is the cost of all layers above bit `ends[i]`, and `next[i]` is
     /// the index in `ends` at which the first of these layers ends.
     fn ends(&self) -> LayerEnds {
-        // A layer need only end at a width that occurs. `above[i]` numbers are wider than
+        // The candidates for the end of a layer, `ends`, are the bit widths that some number has,
+        // since no other end can be better. `above[i]` counts the numbers that are wider than
         // `ends[i]`.
         let mut ends = [0_u8; 65];
         let mut above = [0_usize; 65];
@@ -149,7 +151,8 @@ impl Widths {
     }
 }
 
-/// Appends the positions of all numbers above `mask`, and moves their higher bits to the front.
+/// Appends the positions of the numbers above `mask`, as Rice-coded gaps. Then the front of
+/// `numbers` holds just those numbers, without their low `bits`, ready for the next layer.
 fn write_gaps(numbers: &mut [u64], mask: u64, bits: usize, rice: usize, out: &mut Vec<u8>) {
     let mut gaps = BitWriter::new(out);
     let mut found = 0;

@@ -9,12 +9,13 @@ const GATHER_MIN: Duration = Duration::from_micros(250);
 const GATHER_MAX: Duration = Duration::from_millis(2);
 
 impl Writer {
-    /// Waits for requests that are likely to come, so that they share a sync. After a sync its
-    /// requests are acknowledged all at once; without waiting, the first client to send again would
-    /// begin a frame, and the others would miss it. The frame expects as many requests as took part
-    /// in the last sync or waited when it ended, and it waits not much longer than that sync took.
-    /// If writes take no time, as in a buffered log, it still waits for the minimum, because a
-    /// frame per request would cost more.
+    /// Delays the next write to the commit log, so that more requests share its fsync. The requests
+    /// of one fsync are acknowledged together, so their clients send again at about the same time.
+    /// Without a delay, the first of them would start a write that the others just miss.
+    ///
+    /// It waits for as many requests as took part in the last fsync or were waiting when it ended,
+    /// but not much longer than that fsync took. If writes take no time, as without fsync, it still
+    /// allows a minimum delay, because one write for each request would cost more.
     pub(super) async fn gather(&self) {
         let expected_until = time::now().plus(self.window);
         loop {
@@ -38,7 +39,8 @@ impl Writer {
         }
     }
 
-    /// Notes how long a frame took, which bounds the wait of the next one.
+    /// Records how long a write to the commit log took. The next write waits at most about that
+    /// long for more requests to join it.
     pub(super) fn note_frame(&mut self, took: Duration) {
         self.window = took.clamp(GATHER_MIN, GATHER_MAX);
     }

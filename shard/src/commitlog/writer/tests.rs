@@ -89,7 +89,8 @@ fn a_duplicate_is_acknowledged_only_once_the_original_is_durable() {
         node.append(NAMESPACE, &part);
 
         let log = node.cores[0].log.clone();
-        // The same bits again: nothing is added to the log, but the frame is not written yet.
+        // The same sample again adds nothing to the log. But the original is not on disk yet, so
+        // the acknowledgment must wait for its write.
         let before = log.pending().len();
         node.append(NAMESPACE, &part);
         assert_eq!(log.pending().len(), before);
@@ -98,7 +99,7 @@ fn a_duplicate_is_acknowledged_only_once_the_original_is_durable() {
         log.acknowledged().await.unwrap();
         assert_eq!(log.stats().frames, 1);
 
-        // Now a repetition is known to be durable at once.
+        // Now the original is on disk, so a duplicate is acknowledged without another write.
         node.append(NAMESPACE, &part);
         log.acknowledged().await.unwrap();
         assert_eq!(log.stats().frames, 1);
@@ -251,7 +252,8 @@ fn a_failed_log_fails_every_waiter_and_acknowledges_nothing_more() {
 fn a_log_that_cannot_begin_acknowledges_nothing() {
     on_each(|| async {
         let dir = TempDir::new("log");
-        // A directory in the place of the file to be reused.
+        // The log reuses the files of released segments. A directory with such a name makes it fail
+        // to begin its first segment.
         let id = SegmentId { epoch: 4, core: 0, seq: 0 };
         std::fs::create_dir(dir.path().join(segment::free_name(id))).unwrap();
         let mut node = Cores::start(dir.path(), &Plan::default()).await;
@@ -276,7 +278,8 @@ fn touched(path: &std::path::Path, byte: u8) -> usize {
 fn what_an_earlier_run_only_reserved_does_not_count_as_written() {
     on_each(|| async {
         let dir = TempDir::new("log");
-        // Reserved to its end, but not known to be written.
+        // An earlier run has left a file that it was preparing as its next segment. The file has
+        // its full size, but that does not prove that it was filled with zeros.
         let id = SegmentId { epoch: 4, core: 0, seq: 7 };
         let plan = Plan { segment_bytes: 1 << 20, ..Plan::default() };
         let reserved = vec![0xaa; 1 << 20];

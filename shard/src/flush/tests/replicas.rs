@@ -321,8 +321,9 @@ fn replicas_that_store_what_the_other_reads_become_equal() {
             let merged = united(&[&of_a, &of_b]);
             assert_same(&united(&[&of_b, &of_a]), &merged);
 
-            // A run of equal start timestamps also covers the samples between its own samples, so
-            // replicas with start timestamps may need several exchanges to converge.
+            // Start timestamps are stored for ranges of time, so a range also applies to samples
+            // that later arrive inside it. Replicas with start timestamps may therefore need
+            // several exchanges to converge.
             for _ in 0..if has_starts { 5 } else { 1 } {
                 a.write(&b.values().await);
                 b.write(&a.values().await);
