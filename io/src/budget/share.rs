@@ -85,7 +85,7 @@ const TABLE: [(Share, Definition); 28] = {
             row(
                 "open_files",
                 16,
-                "Labels of a namespace's open block files, and cached daily summaries for long queries; never above 1/8",
+                "Labels of a namespace's open block files, and cached daily summaries for long queries. With a limit below 512 MiB, they get only 1/8 of it",
             )
             .at_least(64 * MIB),
         ),
@@ -123,7 +123,7 @@ const TABLE: [(Share, Definition); 28] = {
             row("write_room", 16, "With less free memory, writes wait and no new series is accepted")
                 .at_most(64 * MIB),
         ),
-        (RulesResume, row("rules_resume", 16, "A node that has reached the limit takes over rule groups again once this much is free")),
+        (RulesResume, row("rules_resume", 16, "In a cluster, a node that reaches the limit leaves its rule groups to other nodes until this much is free")),
         (WritesResume, row("writes_resume", 32, "A node that has reached the limit accepts writes again once this much is free")),
         (
             AllocatorGrowth,
