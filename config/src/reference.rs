@@ -90,7 +90,9 @@ The entries of `coordinator.rpc.remotes` and `coordinator.writeForwarding.promRe
 have these keys. A remote is a server that queries also read from, and a target is a server to which
 samples are forwarded: see [data centers](data-centers.md). Each list has at most 64 entries. An
 invalid entry keeps the node from starting. But if the entry uses only keys that M3 also has, the
-node ignores it with a warning, so that M3's files load.
+node ignores it with a warning, so that M3's files load. For a remote, those keys are `name`,
+`remoteListenAddresses` and `errorBehavior`. For a target, they are `url`, `method`, `headers`,
+`noRetry` and `shadow`. An invalid value of `errorBehavior` always keeps the node from starting.
 
 | Key | Of | Description |
 |---|---|---|
