@@ -22,7 +22,7 @@ Most nodes need only these keys: `dataDir`, `retention` or `retentionSize`,
 - A dot in a key stands for nesting: `memory.limit` is `memory: {limit: 4GiB}`.
 - Durations need a unit, as in `500ms`, `30s`, `5m`, `12h`, `30d`, `2w` or `1y`.
 - Relative paths start at the working directory, not at the file that has them. Prometheus'
-  keys `scrape_configs`, `rule_files` and `alerting` are the exception.
+  keys `scrape_configs`, `scrape_config_files`, `rule_files` and `alerting` are the exception.
 - Sizes are bytes, with an optional unit: `KiB`, `MiB`, `GiB`, `TiB`, or `KB`, `MB`, `GB`, `TB`.
 - A string is read as it is written, with or without quotes: `no`, `010` and `1.10` stay as they
   are. Only `null` and `~` need quotes, since they mean no value.
