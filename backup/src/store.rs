@@ -233,7 +233,8 @@ impl Store {
         Ok(is_left)
     }
 
-    /// Whether a backup has begun and not ended.
+    /// Whether the store may hold files that no manifest lists, because a backup is running, or one
+    /// has failed and its files are not removed yet. Completed backups are unaffected.
     pub(crate) fn is_unfinished(&self) -> Result<bool, BackupError> {
         self.has(UNFINISHED)
     }

@@ -420,9 +420,11 @@ impl QueryEngine {
         Cores { node: &self.node, port: &self.fetcher.port, owner: context.memory.owner() }
     }
 
-    /// Applies a tenant's limit on query length to the time that each selector reads beyond
-    /// `exempt_ms`, such as the range of `rate(x[30d])`. Lengths up to the usual lookback always
-    /// pass.
+    /// Checks the longest time span that a selector reads, minus the duration `exempt_ms`, against
+    /// the tenant's limit on query length.
+    ///
+    /// For PromQL, `exempt_ms` is the query's end minus its start, so `rate(x[30d])` counts as 30
+    /// days. A remainder up to the configured lookback always passes.
     fn check_length(
         &self,
         plan: &Plan,

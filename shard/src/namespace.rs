@@ -600,7 +600,8 @@ impl NamespaceStore {
             return found;
         }
 
-        // Intersect block by block, newest first: most matches are all in the newest block.
+        // Intersect block by block, newest first. Usually every matching series has samples in the
+        // newest block, so the loop ends after that block.
         let mut active = Postings::default();
         for (_, of_block) in self.active.range(first..=last).rev() {
             active = active.or(&found.and(of_block));

@@ -126,8 +126,8 @@ impl DbNode {
         }
     }
 
-    /// The position in write order for a new stub (the local index of an object in the bucket):
-    /// that of the last file that this core has begun.
+    /// The position in write order for a new stub (the local index of an object in the bucket): the
+    /// highest file number that this core has used or skipped.
     #[must_use]
     pub fn last_volume(&self) -> Volume {
         let last = self.flusher.last_file();

@@ -114,7 +114,7 @@ pub struct FlushManager {
     is_log_released: Cell<bool>,
     /// Whether this core is counted in [`crate::Shared::cores_rejecting`].
     is_rejecting: Cell<bool>,
-    /// The volume number of the last flush attempt.
+    /// The highest file number that the core has used or skipped in this run.
     number: Cell<u32>,
     /// When the last flush began, in nanoseconds since the epoch.
     begun_ns: Cell<i64>,
@@ -222,12 +222,14 @@ impl FlushManager {
         self.epoch
     }
 
-    /// The number of the last file that the core started to write.
+    /// The highest file number that the core has used or skipped ([`Self::skip_files_to`]) in this
+    /// run, or 0 if none. A file with that number may be unfinished, or may not exist.
     pub(super) const fn last_file(&self) -> FileNumber {
         FileNumber { epoch: self.epoch, number: self.number.get() }
     }
 
-    /// Numbers the core's next files above `number`. Returns the number of its last file.
+    /// Makes the core number its next files above `number`. Returns the highest file number that it
+    /// has used or skipped.
     pub fn skip_files_to(&self, number: u32) -> u32 {
         self.number.update(|last| last.max(number));
         self.number.get()

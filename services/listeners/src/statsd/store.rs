@@ -326,7 +326,9 @@ impl StreamWriter {
     async fn correct(&self, totals: &[&Labels], interval: &Range<i64>) {
         let Settings { interval: length, idle, .. } = self.intervals.borrow().settings;
         let near_ns = length.0 * NEAR_INTERVALS;
-        // A total is looked for so far back, and starts with a zero one interval early.
+        // `read_totals` looks back `idle.max(near_ns)` for a total to continue. If it finds none,
+        // the total restarts with a zero one interval before its first value. So after a gap of
+        // `expiry`, a lower sample may be a restart and not a conflict.
         let expiry = Span(idle.0.max(near_ns) - length.0);
         let from_ns = interval.end.saturating_sub(AGE_MAX.0.max(near_ns));
 
