@@ -117,9 +117,11 @@ impl DiscoveryConfig {
         Scope { environment: self.environment.clone(), zone: self.zone.clone() }
     }
 
-    /// Converts the loaded keys into the short form and validates them. Returns true if the
-    /// configuration asks for an etcd that is embedded in several nodes, as M3 offers; this version
-    /// does not support that.
+    /// Converts M3's long form of these settings (`config.service`, with etcd clusters by zone)
+    /// into its short one (`m3dbCluster`), and validates the result.
+    ///
+    /// Returns true if the configuration asks for an etcd that is embedded in several nodes, as M3
+    /// offers; m3ring does not support that.
     pub(super) fn normalize(&mut self) -> Result<bool, ConfigError> {
         let clusters = std::mem::take(&mut self.clusters);
         let seeds = std::mem::take(&mut self.seeds);

@@ -41,8 +41,8 @@ impl Pool {
         }
     }
 
-    /// A pool with one core that treats no work as large. So no sort is skipped, and every
-    /// operation sees its rows in the order of their labels.
+    /// A pool with one core, in which every operation sees its rows in the order of their labels.
+    /// Other pools may skip that sort for large inputs; this one treats no input as large.
     #[must_use]
     pub fn in_order() -> Self {
         Self::new(1).with_cells_per_part(usize::MAX)

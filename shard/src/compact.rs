@@ -111,9 +111,11 @@ async fn write_named(
     }
 }
 
-/// Like [`copy`], but only for the series in the shards `wanted`. The result is an open file that
-/// is already unlinked, so it is gone once it is closed. A crash may leave an unfinished file,
-/// which the next start removes.
+/// Like [`copy`], but a series must be in the shards `wanted` as well as in `target.parts`, and the
+/// new file is returned open and already unlinked.
+///
+/// So the file is gone once it is closed. A crash may leave an unfinished file, which the next
+/// start removes.
 ///
 /// The series of a shard are interleaved with others, so each call reads the files from end to end.
 ///

@@ -74,7 +74,8 @@ impl PackedSeries {
         &self.bytes
     }
 
-    /// Adds a series with its finalized samples. A series without samples is left out.
+    /// Adds a series with its samples, on which [`Runs::finalize`] must have been called. A series
+    /// without samples is left out.
     ///
     /// # Errors
     /// The number of its samples, if there are more than [`SAMPLES_MAX`].
@@ -142,7 +143,8 @@ impl<'a> PackedEntry<'a> {
         Ok(Self { hash, labels: source.part()?, samples: source.part()? })
     }
 
-    /// Replaces the content of `out` by this series' samples in `from_ns..=to_ns`, finalized.
+    /// Replaces the content of `out` by this series' samples in `from_ns..=to_ns`. The caller need
+    /// not call [`Runs::finalize`] afterwards.
     pub fn read(&self, (from_ns, to_ns): (i64, i64), out: &mut Runs) -> Result<(), CorruptPack> {
         out.clear();
         let (rest, of_details) = details::split(self.samples)?;

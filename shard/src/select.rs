@@ -387,7 +387,7 @@ impl Selection {
         Ok(series.end)
     }
 
-    /// The hash of the id of series number `at`.
+    /// The hash that decides the shard of series number `at`.
     pub fn hash(&self, store: &NamespaceStore, at: usize) -> Result<u32, BlockError> {
         if let Origin::Memory(series) = self.series[at] {
             return Ok(store.hash(series));

@@ -138,7 +138,8 @@ fn reason(response: &[u8]) -> Option<String> {
     document["error"].as_str().map(str::to_owned)
 }
 
-/// Sends the request and returns the first line of the response, with the reason of an error.
+/// Sends a GET request for `path`, and returns the status line of the response. If the body has a
+/// JSON error message, that is appended to the line.
 fn status_line(
     addr: SocketAddr,
     path: &str,

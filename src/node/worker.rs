@@ -307,7 +307,7 @@ impl Worker {
         ended
     }
 
-    /// Starts the tasks that need the commit log to be replayed.
+    /// Starts the background tasks that may run only after the commit log has been replayed.
     fn spawn_tasks(self: &Rc<Self>) {
         let Core { tasks, node, shared, .. } = &*self.core;
         let tick_every = shared.settings.tick_every;

@@ -203,8 +203,11 @@ impl<'a> Leader<'a> {
         let stamp_ms = Timestamp(self.evaluator.node.now_ns()).to_ms();
         if window_job.takes_over_inputs(&self.catalog.downsampling) {
             if self.catalog.tier.is_some() {
-                // This pass makes the storage nodes keep the earlier samples that they read from
-                // the aggregator tier. Later windows need those samples after the tier is gone.
+                // Downsampling is moving from the dedicated aggregators (`tier`) to the storage
+                // nodes. Rates need the previous sample of each series, and only the aggregators
+                // have it if a rule drops the series' raw samples. This extra pass makes the
+                // storage nodes fetch and store those samples, for use after the aggregators are
+                // gone.
                 self.sum(&window_job, &[Lookback::Far], stamp_ms).await?;
             } else if self.catalog.downsampling.inputs_lost_ns.is_some() {
                 tracing::warn!(

@@ -91,8 +91,11 @@ fn is_local(request: &Request) -> Result<bool, ApiError> {
     })
 }
 
-/// Adds the request's tag restriction, extra labels and filter to `caller`. Nothing in a request
-/// lifts a user's tenant restriction.
+/// Sets which series `caller` may see in this request.
+///
+/// The header `M3-Restrict-By-Tags-JSON` replaces the restriction that `caller` has from the
+/// configuration. The matchers of the user's tenants, and the request's extra labels and filter,
+/// are then added. So nothing in a request lifts a user's tenant restriction.
 pub fn restricted(mut caller: Caller, request: &Request) -> Result<Caller, ApiError> {
     if let Some(given) = tag_restriction(request)? {
         caller.restriction = Some(given);

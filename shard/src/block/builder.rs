@@ -196,7 +196,8 @@ impl BlockBuilder {
         self.labels.finishing_bytes() + (self.timelines.bytes.len() + self.rows.len()) as u64
     }
 
-    /// Returns the rest of the file.
+    /// Completes the block file. Returns its remaining bytes, which follow all that [`Self::take`]
+    /// has returned, and a summary of its content.
     #[must_use]
     pub fn finish(mut self) -> (Vec<u8>, BlockSummary) {
         let labels = self.labels.finish();

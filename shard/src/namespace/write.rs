@@ -25,8 +25,8 @@ struct WithExtra<'a> {
 }
 
 impl NamespaceStore {
-    /// Stores samples and appends them to `payload`. Their label bytes and native histograms are in
-    /// `buffer`.
+    /// Stores samples in memory, and appends them to `payload`, the commit log entry that is being
+    /// built. Their label bytes and native histograms are in `buffer`.
     ///
     /// # Panics
     /// If a sample names its series by an ordinal that this store never assigned, or forgot
@@ -281,7 +281,8 @@ impl NamespaceStore {
         payload.details(self.id, &all);
     }
 
-    /// Adds details from the commit log, unless their sample has expired.
+    /// Restores a sample's start time and write time from the commit log, unless the sample has
+    /// expired.
     pub fn replay_details(&mut self, one: SeriesDetails, now_ns: i64) {
         if one.ts_ns >= now_ns.saturating_sub(self.options.retention.0) {
             self.details[State::Current as usize].note(one);

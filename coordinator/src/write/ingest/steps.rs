@@ -63,7 +63,8 @@ pub trait Protocol {
     /// why the labels are needed after all, or is `None` if the hashes were enough.
     fn note_routing(&self, _needs_labels: Option<NeedsLabels>) {}
 
-    /// Called with each batch that has labels, just before it is stored.
+    /// Called just before a batch is stored, unless the batch has only hashes of its series' labels
+    /// instead of the labels.
     async fn observe(&self, _batch: &WriteBatch) {}
 
     /// Takes a batch back as soon as it is not needed, to reuse its memory.
@@ -143,7 +144,9 @@ impl Ingest<'_> {
         Ok(Stored::new(response, removed, markers, exemplars.await))
     }
 
-    /// Rewrites the series of a batch, and removes the samples that are not to be stored.
+    /// Relabels the series of a batch, and removes the samples that are not to be stored. The inner
+    /// error means that the batch has only hashes of its labels, and must be decoded again with the
+    /// labels.
     async fn filter<P: Protocol>(
         &self,
         batch: &mut WriteBatch,
@@ -172,8 +175,9 @@ impl Ingest<'_> {
             deltas::add_up(batch);
         }
 
-        // A batch with labels is validated later, when it is written. One without labels is checked
-        // now, since an error would have to name the series.
+        // A batch with labels is validated later, when it is written. One with only their hashes is
+        // validated now. If a sample is invalid, the batch must be decoded again with its labels,
+        // so that the error can name the series.
         if has_labels {
             removed.rejected.bad += protocol.remove_deleted(batch);
         } else if !self.writer.accepts_all(self.to, batch) {

@@ -128,8 +128,8 @@ impl Api {
             }
         };
 
-        // Scrape targets belong to the operator, so a caller who may see only some series gets an
-        // empty list.
+        // Scrape targets are information for the node's administrator, so a caller who may see only
+        // some series gets an empty list.
         let is_restricted = self.caller(request).restriction.is_some()
             || request.user.as_ref().is_some_and(|user| user.is_tenant_restricted())
             || request.headers.filled("m3-restrict-by-tags-json").is_some()
@@ -207,8 +207,8 @@ impl Api {
                 let mut options = self.query_options(request, None, LimitParam::Fetch)?;
                 Ok(Call::Status(StatusCall::Blocks { storage: options.storage.pop() }))
             }
-            // The replay is reported as finished: by the time that a node serves requests, it has
-            // replayed its commit log.
+            // This endpoint exists for clients of Prometheus. It always returns zeros, and shows no
+            // progress even while the node replays its commit log.
             StatusEndpoint::Replay => data("{\"min\":0,\"max\":0,\"current\":0}"),
             StatusEndpoint::ActiveQueries
             | StatusEndpoint::TopQueries
