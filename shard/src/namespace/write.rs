@@ -281,8 +281,7 @@ impl NamespaceStore {
         payload.details(self.id, &all);
     }
 
-    /// Restores a sample's start time and write time from the commit log, unless the sample has
-    /// expired.
+    /// Restores a sample's start time from the commit log, unless the sample has expired.
     pub fn replay_details(&mut self, one: SeriesDetails, now_ns: i64) {
         if one.ts_ns >= now_ns.saturating_sub(self.options.retention.0) {
             self.details[State::Current as usize].note(one);
