@@ -164,8 +164,9 @@ impl Job {
     }
 }
 
-/// Hashes `value`, which stands under `key`. The order of keys, targets and discoveries does not
-/// affect the hash, and neither do keys without a value.
+/// Hashes the `value` of the setting `key`, ignoring the order of keys, targets and discoveries.
+/// Leaves out keys without a value, and file paths and HTTP client settings, which may differ
+/// between nodes.
 fn digest_of(key: &str, value: &Json) -> u32 {
     let is_local = |name: &str| {
         !matches!(key, "labels" | "params")

@@ -211,7 +211,8 @@ impl World {
         self.here().id.ip()
     }
 
-    /// Runs `inside` with this thread in the world.
+    /// Runs `inside` with this simulation as the thread's current one, so that clocks, files and
+    /// sockets are simulated. Afterwards drops all tasks of the simulation.
     pub fn enter<T>(self: &Rc<Self>, inside: impl FnOnce() -> T) -> T {
         struct Leave;
         impl Drop for Leave {

@@ -156,7 +156,8 @@ impl Backups {
         }
     }
 
-    /// Runs one backup. Returns its time and its report.
+    /// Runs one backup. Returns the time at which it began, in nanoseconds since the epoch, and its
+    /// report.
     async fn back_up(
         &self,
         config: &Arc<Config>,

@@ -140,8 +140,9 @@ impl CoreState {
         let kept_from = self.kept_from(raw).max(own_ns);
 
         self.store.borrow().namespace(aggregated).is_some_and(|aggregated| {
-            // Move both ends one block back. The block at the start of the retention may have only
-            // later samples, and the newest block may have none yet.
+            // Begin one block early: only a sample in that block shows that downsampling began
+            // before the start of the retention, and not partway through its first block. End one
+            // block early too, since the newest block may have no samples yet.
             let block = aggregated.options().block.0;
             let until = Span::from_ms(until_ms).0.saturating_sub(block);
             aggregated.has_all_blocks(kept_from.saturating_sub(block), until)

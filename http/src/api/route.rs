@@ -129,7 +129,8 @@ impl Api {
         routed
     }
 
-    /// The caller of `request`, with the configured default restriction.
+    /// The sender of `request`: its user's permissions and tenants, and the configured default for
+    /// which series a query may see.
     fn caller(&self, request: &Request) -> Caller {
         let mut caller = self.settings.caller.clone();
         if let Some(user) = &request.user {

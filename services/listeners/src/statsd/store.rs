@@ -135,7 +135,9 @@ impl StreamWriter {
         intervals.partitions.iter_mut().zip(series).for_each(|(of, series)| of.series = series);
     }
 
-    /// The samples of an interval by partition.
+    /// Turns the StatsD values of a closed `interval` into samples, and adds its increments to the
+    /// running totals. The samples are grouped by partition, which is a hash of the metric's
+    /// labels.
     async fn compute(&mut self, mut interval: Untimed, time_ns: i64) -> Pending {
         let mut pending = Pending::new();
         let mut each =
@@ -148,7 +150,8 @@ impl StreamWriter {
         pending
     }
 
-    /// Removes the partitions that are not this node's to store.
+    /// Removes from `pending` the partitions (groups of metrics) that this node must not store:
+    /// those that it does not own, and, at shutdown, those that have another owner to store them.
     fn leave_to_others(&self, pending: &mut Pending, begin_ns: i64) {
         pending.retain(|partition, _| {
             let nodes = self.owners.nodes(*partition, begin_ns - HANDOVER.0);
@@ -167,7 +170,9 @@ impl StreamWriter {
         });
     }
 
-    /// Leaves the interval of a partition to others. Returns how many values it had.
+    /// Records that this node will not store the closed interval of a partition (a group of
+    /// metrics), so that another node that aggregates it can. Returns how many StatsD values this
+    /// node had for it.
     fn give_up(&self, partition: usize) -> u64 {
         let status = &mut self.intervals.borrow_mut().partitions[partition];
         status.is_writer = false;
@@ -176,8 +181,11 @@ impl StreamWriter {
         std::mem::take(&mut status.values)
     }
 
-    /// Removes the partitions that are stored. Returns those that this node is to store, and for
-    /// each whether it takes over.
+    /// Decides from the other nodes' `reports` which partitions (groups of metrics) this node
+    /// stores now. Removes from `pending` those whose `interval` is stored already.
+    ///
+    /// Each returned partition comes with whether this node takes it over. Its running totals must
+    /// then be read from storage, since another node may have written different ones.
     fn choose(
         &mut self,
         pending: &mut Pending,
@@ -210,7 +218,8 @@ impl StreamWriter {
         chosen
     }
 
-    /// This owner's view of a partition, for whose other owners it has waited since `begun`.
+    /// Collects the facts that decide which of the nodes that aggregate a partition (a group of
+    /// metrics) stores its `interval`. This node has been waiting for the others since `begun`.
     fn ballot<'a>(
         &'a self,
         partition: usize,
@@ -230,7 +239,9 @@ impl StreamWriter {
         }
     }
 
-    /// Stores the chosen partitions. They stay pending if storage cannot be read.
+    /// Stores the partitions (groups of metrics) that [`Self::choose`] has returned. If their
+    /// earlier totals cannot be read, they stay `pending`, or count as lost once it is too late to
+    /// retry.
     async fn store_chosen(
         &mut self,
         pending: &mut Pending,
@@ -246,7 +257,8 @@ impl StreamWriter {
             }));
         }
         if let Err(why) = self.read_totals(&mut rows, interval.end).await {
-            // The next attempt must read them too.
+            // Mark the partitions that this node is taking over as contested, so that the next
+            // attempt also reads their totals from storage.
             let unread = chosen.iter().filter(|(_, takes_over)| *takes_over);
             self.contested.extend(unread.map(|(partition, _)| partition));
             if self.may_retry(interval.end) {
@@ -281,14 +293,16 @@ impl StreamWriter {
             status.is_writer = true;
             status.is_writing = false;
         }
-        // Another owner has stored these, and its totals count.
+        // Another node had already stored these rows, perhaps with different totals. Give up the
+        // writer's role, so that this node does not continue from the totals in its memory.
         for row in rows.iter().filter(|row| row.is_stored) {
             intervals.partitions[row.partition].is_writer = false;
         }
     }
 
-    /// Writes the samples of the rows that storage lacks. The samples from which totals continue
-    /// get a write of their own, so that a quorum has them before any replica has a higher total.
+    /// Writes the rows that are not stored yet. A counter's totals from before this interval's
+    /// increments are written first, so that a quorum has them before any replica has a higher
+    /// total.
     async fn write_rows(&self, rows: &[Row], interval: &Range<i64>) {
         let length = self.intervals.borrow().settings.interval;
         let mut bases = Vec::new();
@@ -310,7 +324,8 @@ impl StreamWriter {
         self.write(&points, interval.end).await;
     }
 
-    /// Polls again after a write, since another owner may have taken over during it.
+    /// After a write, asks the other nodes that aggregate the `chosen` partitions whether they may
+    /// have stored them too. Marks such partitions as contested, so that their totals are checked.
     async fn find_contested(&mut self, chosen: &[(usize, bool)], interval: Range<i64>) {
         let partitions = chosen.iter().map(|(partition, _)| *partition);
         let uncontested = partitions.filter(|partition| !self.contested.contains(partition));
@@ -322,7 +337,9 @@ impl StreamWriter {
         }
     }
 
-    /// Lowers the stored samples of `totals` that exceed a later one.
+    /// Lowers each stored sample of the counters `totals` that exceeds a later sample to that later
+    /// value. Two nodes may have stored different totals, and a decrease would look like a counter
+    /// reset.
     async fn correct(&self, totals: &[&Labels], interval: &Range<i64>) {
         let Settings { interval: length, idle, .. } = self.intervals.borrow().settings;
         let near_ns = length.0 * NEAR_INTERVALS;
@@ -360,8 +377,9 @@ impl StreamWriter {
         }
     }
 
-    /// Continues the unknown rows from their last values in storage, and marks those that storage
-    /// has already.
+    /// Looks up in storage the rows marked `is_unknown`, whose previous values this node cannot
+    /// take from memory. Each continues from its last stored value, or is marked if its interval is
+    /// stored already.
     async fn read_totals(&mut self, rows: &mut [Row], end_ns: i64) -> Result<(), WindowsError> {
         let Settings { interval, idle, .. } = self.intervals.borrow().settings;
         let near = Span(interval.0 * NEAR_INTERVALS);
@@ -460,7 +478,9 @@ impl Row {
         (self.samples.is_timestamped(), self.samples.labels.as_bytes())
     }
 
-    /// Takes in the stored samples of the series, whose times are in milliseconds.
+    /// Continues the series from the last of its stored `points` (times in milliseconds) before its
+    /// new samples. Later points mean that the interval is stored already, so it is not written
+    /// again.
     fn continue_from(&mut self, points: &[(i64, f64)], kept: &mut Untimed) {
         let first_ms = Timestamp(self.samples.first_ns()).to_ms();
         let (before, after) = points.split_at(points.partition_point(|(ms, _)| *ms < first_ms));
@@ -470,19 +490,21 @@ impl Row {
             self.is_unknown = false;
         }
 
-        // Timestamped values may come out of order, and then replace stored samples.
+        // Values with the client's own timestamps are always written. They may arrive out of order,
+        // so a later stored sample does not show that they are stored.
         if !after.is_empty() && !self.samples.is_timestamped() {
             self.is_stored = true;
             self.is_unknown = false;
         }
     }
 
-    /// If the stored samples of a total end before the interval that begins at `begin_ns`, the
-    /// samples that repeat the last one at both ends of that gap.
+    /// If a counter's stored samples end before the interval that begins at `begin_ns`, returns
+    /// samples that repeat its last stored total at both ends of that gap.
     ///
     /// For example, with intervals of 10 s, storage has 100 at 0:10, and the interval begins at
-    /// 0:50. The total 100 at 0:20 replaces a higher one that a minority of the replicas may have.
-    /// The total 100 at 0:50 is the sample that the interval's own sample directly follows.
+    /// 0:50. Writing 100 at 0:20 replaces a higher total that a failed node may have left on a
+    /// minority of the replicas. Writing 100 at 0:50 lets the next node do the same if this one
+    /// fails: the sample at 1:00 is then one interval after the last readable one.
     fn gap(&self, begin_ns: i64, length: Span) -> impl Iterator<Item = (i64, f64)> {
         let base = self.base.filter(|(_, value)| self.samples.is_total() && value.is_finite());
         base.into_iter().flat_map(move |(base_ms, value)| {
@@ -495,8 +517,11 @@ impl Row {
     }
 }
 
-/// The samples of a total that exceed a later one, with that value and their times in nanoseconds.
-/// After a gap of `expiry` the total may have started again.
+/// The corrections that keep a counter from decreasing: for each sample above a later one, its time
+/// in nanoseconds and the lowest later value. For example, in 9, 25, 19, the 25 becomes 19.
+///
+/// Samples are not compared across a gap of `expiry` or more, since the counter may have restarted
+/// from zero there.
 fn lower_to_later(points_ms: &[(i64, f64)], expiry: Span) -> Vec<(i64, f64)> {
     let mut lowered = Vec::new();
     let mut later_ns = i64::MAX;
