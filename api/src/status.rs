@@ -147,7 +147,8 @@ impl StatusHandler {
         from_fn(|f| write_ms(f, ms)).to_string()
     }
 
-    /// Appends Prometheus' runtime information. Fields that only apply to Go are empty.
+    /// Appends Prometheus' runtime information. `GOMAXPROCS` and `GOMEMLIMIT` have the node's core
+    /// count and memory limit; the other fields about Go are empty or zero.
     pub(super) async fn runtime(&self, json: &mut String) -> Result<(), ApiError> {
         let mut corrupt = 0;
         let mut has_bad_file = false;

@@ -42,7 +42,8 @@ fn run<T>(work: impl Future<Output = Result<T, BackupError>>) -> Result<T, Backu
     runtime::run_here(Driver::Epoll, work).map_err(io::Error::other)?
 }
 
-/// Reads the stubs among the `files` of `dir`. Also returns the paths of the corrupt ones.
+/// Reads the stubs (local indexes of objects in the bucket) among the `files` of `dir`. Also
+/// returns the paths of the corrupt ones.
 pub(crate) fn read_stubs<'a>(
     dir: &Path,
     files: impl Iterator<Item = &'a Entry>,

@@ -42,8 +42,8 @@ pub struct Pruned {
     pub bytes: u64,
 }
 
-/// Removes the backups of `directory` that `keep` does not want at `now_ns`. `store` is open for
-/// changes, and `catalog` was read since.
+/// Removes the backups of the data directory with the id `directory` that `keep` does not retain at
+/// `now_ns`. `store` must be open for changes, and `catalog` must have been read after opening it.
 pub fn prune(
     store: &Store,
     catalog: &Catalog,

@@ -87,8 +87,8 @@ impl BackupReport {
     }
 }
 
-/// Makes a backup of `dir` in `store`, which is open for changes. `env` has the variables for the
-/// bucket of its stubs.
+/// Makes a backup of the data directory `dir` in `store`, which must be open for changes. `env` has
+/// the environment variables for the bucket to which the node has moved old blocks, if any.
 ///
 /// # Errors
 /// Earlier backups are unaffected.
@@ -264,7 +264,8 @@ fn report(
     }
 }
 
-/// The origin of a new backup, with the id that its data directory has at this destination.
+/// The origin of a new backup, with the id that its data directory has at this destination. That
+/// differs from the directory's own id if a copy of the directory has also made backups here.
 fn origin_at(catalog: &Catalog, moment: &BackupInfo) -> Origin {
     let directory = catalog.directory_of(&moment.id);
     if directory == moment.origin.directory {

@@ -28,7 +28,8 @@ pub(crate) trait ToOwner: Request {
     /// Wraps the request in its message.
     fn into_message(core_request: CoreRequest<Self>) -> Message;
 
-    /// The error in a response of a core, if the request reads block files for a client.
+    /// The error in a core's response, so that a read can switch to another replica if a disk or
+    /// the bucket has failed. Only requests that read block files for a client override this.
     fn error_of(_response: &Self::Response) -> Option<&FetchError> {
         None
     }

@@ -200,7 +200,7 @@ impl Coordinator {
         Some(TenantScope::of_one(label, tenant.get(label)?))
     }
 
-    /// Begins an export.
+    /// Begins an export of raw samples, which the caller then reads from the returned [`Export`].
     pub fn export(&self, request: request::ExportRequest) -> Result<Export, CoordinatorError> {
         Export::new(Rc::clone(&self.fetcher), request)
     }

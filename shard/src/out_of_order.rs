@@ -56,7 +56,9 @@ struct BlockSet {
 }
 
 impl BlockSet {
-    /// Returns whether the block is new.
+    /// Adds `block`, and returns whether the set lacked it. The set covers only 32 consecutive
+    /// numbers and is cleared by one outside them, so a block can be reported as new more than
+    /// once.
     #[inline]
     fn insert(&mut self, block: i32) -> bool {
         let bit = 1_u32.checked_shl(block.wrapping_sub(self.first) as u32).unwrap_or_else(|| {
@@ -272,9 +274,9 @@ fn overlapping(streams: &[ClosedStream], (from_ns, to_ns): (i64, i64)) -> Range<
     first..first + streams[first..].partition_point(|stream| stream.first_ts_ns <= to_ns)
 }
 
-/// The next group that a fold merges: a range of indexes into `streams`, and how many of the first
-/// of the sorted samples `late` go into these streams. The group ends before the first stream that
-/// no late sample falls into, so that this stream need not be rewritten.
+/// The next group to merge and re-encode: a range of indexes into `streams`, and how many of the
+/// first of the sorted out-of-order samples `late` go into these streams. The group ends before the
+/// first stream that no late sample falls into, so that this stream need not be rewritten.
 fn next_group(streams: &[ClosedStream], late: &[(i64, u64)]) -> (Range<usize>, usize) {
     let spanned = overlapping(streams, (late[0].0, late[late.len() - 1].0));
     for at in spanned.clone() {

@@ -35,7 +35,8 @@ pub(super) struct Flag {
 }
 
 impl Command {
-    /// The command with this name and its subcommands. The empty name is that of [`NODE`].
+    /// The command with this name and its subcommands. The empty name gives all commands, starting
+    /// with [`NODE`].
     pub(super) fn under(name: &str) -> impl Iterator<Item = &'static Self> {
         let all = [&NODE].into_iter().chain(COMMANDS);
         all.filter(move |command| ["", command.name, command.group()].contains(&name))

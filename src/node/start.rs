@@ -192,7 +192,8 @@ async fn next(plan: &CorePlan) -> NodeMessage {
     inbox.pop().unwrap_or(NodeMessage::Close)
 }
 
-/// Logs the files that the data directory lacks, and returns their number.
+/// Logs the files that the data directory lacks, and returns their number. Also records the loss on
+/// disk, so that responses warn of it, and pruning keeps the last backup of a lost commit log.
 async fn report_missing(dir: &Path, catalog: &Catalog) -> u64 {
     let missing = match missing::find(dir, catalog).await {
         Ok(missing) => missing,

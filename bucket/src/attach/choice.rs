@@ -231,7 +231,8 @@ mod tests {
         claim((HolderKind::Replica, home), run, &[])
     }
 
-    /// The counters of the chosen claims, or the error.
+    /// The write times of the claims that [`choose`] picks for the store's id plus `suffix`, or the
+    /// error. These tests identify a claim by its write time.
     fn chosen(claims: &[StoredClaim], suffix: &str) -> Result<Vec<i64>, String> {
         let chosen = choose(claims.to_vec(), &format!("{}{suffix}", id(STORE)));
         Ok(chosen

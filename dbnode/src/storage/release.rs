@@ -27,7 +27,8 @@ fn release_with_pool() {
 }
 
 impl DbNode {
-    /// Releases open block files and the free memory of the core's threads; never returns.
+    /// Periodically returns the free memory of the core's threads to the OS. While memory is
+    /// scarce, does so more often, and also closes block files. Never returns.
     #[boxed]
     pub async fn release_free_memory(&self) {
         let memory = &self.state.shared.memory;

@@ -122,8 +122,9 @@ impl FragmentEval {
         self.fragment.steps().saturating_add(self.scratch.portion.take_spent())
     }
 
-    /// Like [`Self::push`], for a caller that has to yield: if the series has many long windows,
-    /// only some of them are evaluated.
+    /// Like [`Self::push`], for a caller that has to yield: it may pause within a series that has
+    /// many long windows. Call it again with the same series while [`Self::has_steps_left`] is
+    /// true.
     pub fn push_some(&mut self, labels: &[u8], samples: &Samples<'_>) -> Result<(), QueryError> {
         assert_eq!(samples.times_ms.len(), samples.values.len(), "each value has its time");
         debug_assert!(samples.times_ms.is_sorted_by(|a, b| a < b), "times ascend");
@@ -140,7 +141,8 @@ impl FragmentEval {
         }
     }
 
-    /// Evaluates a series without the special handling of deltas.
+    /// Evaluates a series in the ordinary way, without the special handling that series with delta
+    /// temporality get.
     #[inline]
     pub(super) fn push_samples(
         &mut self,

@@ -54,7 +54,8 @@ impl NamespaceStore {
         self.deferred.get_or_insert_default();
     }
 
-    /// Bytes of memory of the writes that were queued.
+    /// The memory in bytes of the writes that were queued during the replay of the commit log. A
+    /// write that has been stored since still counts, until the queueing ends.
     #[must_use]
     pub fn deferred_bytes(&self) -> u64 {
         self.deferred.as_ref().map_or(0, |deferred| deferred.bytes as u64)
@@ -92,8 +93,8 @@ impl NamespaceStore {
         true
     }
 
-    /// Like [`Self::write`], but the samples are queued. All are logged, since it is not known yet
-    /// which of them are duplicates.
+    /// Like [`Self::write`], but queues the samples until the commit log has been replayed. All go
+    /// to the commit log, since duplicates cannot be recognized before the replay has ended.
     #[cold]
     pub(super) fn write_deferred(
         &mut self,

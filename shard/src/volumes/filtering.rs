@@ -30,7 +30,8 @@ impl Unfiltered {
     /// Adds all series of the file to the core's Bloom filter. `None` if the labels of a series
     /// cannot be decoded.
     pub async fn add_series(self) -> Option<Filtered> {
-        // The labels do not say which metrics have histograms.
+        // The labels do not say which metrics have native histograms. So if the file may have any,
+        // the filter must assume them for every metric, up to the file's last sample.
         if self.file.content() != Content::Floats {
             self.filter.add_any_histograms(self.file.summary().last_ns);
         }

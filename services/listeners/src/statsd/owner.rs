@@ -98,7 +98,8 @@ impl Owner {
         Ok(StatsdRejections { by_chunk: by_chunk.collect() })
     }
 
-    /// The intervals of a stream, which is started if it is new.
+    /// The aggregation intervals of the stream in `settings`: the StatsD metrics with the same
+    /// storage policy and `cumulativeCounters`. For a new stream, starts the task that stores them.
     fn stream(self: &Rc<Self>, settings: Settings) -> Result<Rc<RefCell<Intervals>>, RpcError> {
         let pass = self.running.enter().ok_or(RpcError::Stopping)?;
         if !INTERVAL_NS.contains(&settings.interval.0) {
@@ -127,13 +128,15 @@ impl Owner {
         StatsdStatus { is_behind, partitions, reached }
     }
 
-    /// Stores the open intervals that no other owner has, at shutdown.
+    /// At shutdown, stores the unfinished aggregation intervals of the StatsD metrics that only
+    /// this node aggregates. The other metrics are left to the nodes that aggregate them too.
     pub(super) async fn finish(&self) {
         self.running.close();
         let _ = time::timeout(FINISH_WITHIN, self.running.drained()).await;
     }
 
-    /// Closes the intervals of a stream as they become due.
+    /// Closes and stores each aggregation interval of one stream (the StatsD metrics with the same
+    /// settings) when it is due. Ends at shutdown, or once the stream is no longer in use.
     async fn run(self: Rc<Self>, intervals: Rc<RefCell<Intervals>>, pass: Pass) {
         let owners = Rc::clone(&self.owners);
         let store = Rc::clone(&self.store);
@@ -148,8 +151,9 @@ impl Owner {
             };
             let is_stopping = self.running.is_closed();
 
-            // Idle metrics are repeated only while the cluster has owners. Otherwise the receiving
-            // nodes store their values themselves, in the same series.
+            // Metrics without new values keep getting a sample per interval, but only while the
+            // placement has nodes that aggregate StatsD metrics (owners). Without owners, the nodes
+            // that receive the values store them in the same series themselves.
             let repeats = writer.has_metrics() && !is_stopping && self.owners.edition().is_some();
             let repeat = repeats.then_some(repeat);
             let next = open.filter(|open| repeat.is_none_or(|repeat| open.0 <= repeat.0));
@@ -160,8 +164,8 @@ impl Owner {
                     continue;
                 }
                 Some((_, due_ns)) => due_ns.max(closes_from_ns) - now_ns,
-                // The task stays for `AGE_MAX` after its last interval, since other owners may
-                // still ask what it has stored.
+                // The task stays for `AGE_MAX` after its last interval, since the other nodes that
+                // aggregate the same metrics may still ask what it has stored.
                 None if !is_stopping && closed_ns > now_ns - AGE_MAX.0 => i64::MAX,
                 None => break,
             };
