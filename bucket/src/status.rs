@@ -97,8 +97,8 @@ impl ClaimStatus {
             name: stored.claim.name.clone(),
             objects: stored.claim.objects.len() as u64,
             age_seconds,
-            // Twice the limit, since a node that has restarted keeps its earlier claims for a day
-            // of uptime.
+            // Allow two days instead of one (`STALE_AFTER_S`): after a restart, a node keeps its
+            // earlier claims, without renewing them, for a day of uptime.
             stale: stored.claim.kind != HolderKind::Backup && age_seconds > 2 * STALE_AFTER_S,
         }
     }

@@ -410,10 +410,12 @@ impl Reader {
         Ok(NodeResults { node: None, responses, changes })
     }
 
-    /// For downsampling: an aggregator node reads samples from the storage nodes, or a storage node
-    /// from the aggregator tier, if it may lack some. The tier gets no samples of a series until a
-    /// rule needs them. While there is a tier, the storage nodes get no samples that rules drop
-    /// after aggregating them.
+    /// Reads input samples for downsampling from the other side of the cluster: an aggregator node
+    /// reads from the storage nodes, and a storage node from the aggregator nodes (the tier).
+    ///
+    /// Reads nothing if this node's side has all samples of the time range. Either side may lack
+    /// some: the tier gets no samples of a series until a rule needs them, and while there is a
+    /// tier, the storage nodes get no samples that rules drop after aggregating them.
     pub(crate) async fn read_other_side(
         &self,
         raw: ReadRaw,
@@ -437,8 +439,9 @@ impl Reader {
         Ok(read.await.map_err(failed)?.0)
     }
 
-    /// The response of each core of this node to a request, from its own samples and those of
-    /// `others`. Cores whose response is known beforehand are not woken.
+    /// The response of each core of this node to a request, from its own samples merged with those
+    /// read from other nodes (`others`). Cores that are known to have no matching series are not
+    /// woken.
     async fn read_cores<R: Sharded>(
         &self,
         request: &R,

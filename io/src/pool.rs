@@ -85,8 +85,9 @@ async fn run_with_permit<T: 'static>(
     task.await
 }
 
-/// Runs a blocking closure on the core's thread pool, with io_uring or epoll. The closure may
-/// compute, or access the data directory; other I/O can hang, and belongs in [`crate::external`].
+/// Runs a blocking closure on the core's thread pool, whichever I/O driver the core uses. The
+/// closure may compute, or access the data directory; other I/O can hang, and belongs in
+/// [`crate::external`].
 pub async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let value = run_boxed(Box::new(|| Box::new(work()))).await;
     *value.downcast().expect("it is what `work` returned")

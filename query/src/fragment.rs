@@ -178,8 +178,8 @@ impl Fragment {
         }
     }
 
-    /// The names of the labels that are needed, or `None` if all are. The others may be omitted
-    /// from pushed series.
+    /// The names of the labels that the evaluation needs, or `None` if it needs all. The caller may
+    /// leave the other labels out of the series that it passes in.
     #[must_use]
     pub fn labels_used(&self) -> Option<Vec<String>> {
         // `topk` and `bottomk` return whole series, so they need all labels.

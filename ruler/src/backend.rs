@@ -89,7 +89,8 @@ pub trait Backend {
     /// templates can take long, and has no other point at which it yields.
     async fn pause(&self) {}
 
-    /// Runs long `work` that cannot yield on another thread, so that it blocks no other task.
+    /// Runs long `work` that cannot yield. A node's backend moves it to another thread, so that it
+    /// blocks no other task; the default runs it in place.
     async fn offload<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         work()
     }

@@ -283,7 +283,8 @@ impl LogReader<'_> {
         Ok(true)
     }
 
-    /// Releases segments that were never written. They are released before the rest of their log.
+    /// Truncates the never-written segments at the end of a log, and marks their files as
+    /// recyclable. Unlike the rest of the log, they need not wait until its samples have expired.
     async fn release_unused(&mut self, unused: &[SegmentId]) -> io::Result<()> {
         for id in unused {
             if self.corrupt || !self.is_keeper(*id) {
@@ -333,7 +334,9 @@ impl LogReader<'_> {
             && header.id_version == QUOTED_ID_VERSION
     }
 
-    /// Whether this core is the one that seals, reports and recycles the log of `id`.
+    /// Whether this core is the one that seals and recycles the log of the segment `id`, and lists
+    /// it if it is corrupt. After a change of the core count, all cores read each log, but only one
+    /// may do that.
     const fn is_keeper(&self, id: SegmentId) -> bool {
         id.core % self.options.shards.core_count == self.options.core
     }

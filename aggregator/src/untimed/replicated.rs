@@ -30,7 +30,8 @@ impl MetricSamples {
         matches!(self.kind, Kind::TimestampedCounter | Kind::TimestampedGauge)
     }
 
-    /// Whether the samples continue from an earlier value.
+    /// Whether the samples' values are relative to an earlier value of the series (the base), as
+    /// for a counter's running total or a gauge that was changed by `+1` instead of being set.
     #[must_use]
     pub const fn has_base(&self) -> bool {
         self.base.is_some()

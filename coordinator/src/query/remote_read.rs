@@ -119,8 +119,9 @@ impl QueryEngine {
             reads.push(RawRead { query, for_query, is_counter: false });
         }
 
-        // A read from another m3ring cluster must not fan out again, or it could loop: a Prometheus
-        // passes it on to its own remotes, which may include that cluster.
+        // A read that comes from another m3ring cluster must not fan out to remotes again, or it
+        // could loop. For example, if this cluster reads from a Prometheus that has this cluster
+        // among its own remotes, the read comes back here.
         let selectors = reads.iter().map(|read| read.query.matchers.as_slice());
         let sites = self.fetcher.sites(ReadKind::Series, selectors, context);
         let sites = sites.filter(|_| !is_from_site);

@@ -232,8 +232,11 @@ impl<'a> ReadBudget<'a> {
         Ok(done)
     }
 
-    /// Awaits `work` until the deadline passes, the caller is gone or memory runs out. Many reads
-    /// can begin before any has a response, so the memory is checked whenever one continues.
+    /// Awaits `work`. Fails if the deadline passes, the read is canceled, or the node's memory is
+    /// full and stays so for a short wait.
+    ///
+    /// The memory is checked each time `work` is about to be polled. One check at the start is not
+    /// enough, since many reads could pass it before any of their responses takes memory.
     async fn supervise<T>(&self, work: impl Future<Output = T>) -> Result<T, FetchError> {
         let is_full = || self.checks_memory && self.scanner.state.shared.memory.is_full();
         let mut work = pin!(work);

@@ -55,7 +55,8 @@ fn is_http2(first: &[u8], protocols: Protocols) -> bool {
     }
 }
 
-/// Extracts the method and path from an incomplete head, to recognize a write.
+/// A request with only the path from `head`, which may be incomplete, so that a rejected write gets
+/// its error in its protocol's format. The path is empty unless the method is `POST`.
 fn begun_request(head: &[u8]) -> Request {
     let mut words = head.splitn(3, |byte| *byte == b' ');
     let method = words.next();

@@ -105,9 +105,11 @@ impl Decoder {
         read
     }
 
-    /// Reads the samples of `body` and the fingerprints of their series into the batch, which then
-    /// has no label bytes. Returns false if the body must be read by [`Self::read`]: there is no
-    /// key, or the body is malformed or holds anything besides samples with good labels.
+    /// Reads the samples, histograms and exemplars of `body` into the batch, with fingerprints in
+    /// place of the labels of the samples' series.
+    ///
+    /// Returns false if the body must be read by [`Self::read`]: the decoder has no key for
+    /// fingerprints, or anything in the body is invalid, too large or unusually encoded.
     pub fn read_known(&mut self, body: &[u8], batch: &mut WriteBatch) -> bool {
         batch.clear();
         let Some(key) = self.key.clone() else { return false };

@@ -140,7 +140,8 @@ impl StatsdHandler {
         });
     }
 
-    /// Sends values to the owners of `view` from now on.
+    /// Updates which nodes aggregate each metric (its owners), and so are sent its values, from a
+    /// new `view` of the cluster.
     pub fn adopt_view(&self, view: &ClusterView) {
         let now_ns = self.store.coordinator.now_ns();
         self.member.get().inspect(|member| member.owners.adopt(view, now_ns));
@@ -154,8 +155,9 @@ impl StatsdHandler {
                 reply.send(member.owner.aggregate(&request));
             }
             (StatsdRequest::Status(request, reply), Some(member)) => {
-                // Without a write quorum this node responds with an error. The other owners then go
-                // on without it, instead of waiting for it to store an interval.
+                // Several nodes aggregate the same metrics, and one of them stores each interval.
+                // Without a write quorum this node cannot store, so it responds with an error. The
+                // others then go on without it, instead of waiting for it.
                 let cluster = self.store.coordinator.cluster();
                 let quorum = cluster.map_or(Ok(()), |cluster| cluster.check_write_quorum());
                 let status = quorum.map(|()| member.owner.status(&request));
@@ -180,7 +182,8 @@ impl StatsdHandler {
         found
     }
 
-    /// Aggregates values that another core has received.
+    /// Takes values that another core has received. Forwards them to the nodes that aggregate their
+    /// metrics, or aggregates them here if this node aggregates by itself.
     fn take_values(&self, values: &Values) {
         if let Some((forwarder, interval)) = self.forwarder() {
             return drop(forwarder.forward(interval, |sink| values.give(sink)));
@@ -245,8 +248,8 @@ impl StatsdHandler {
         }
     }
 
-    /// At shutdown, waits briefly until the values that this core has received have reached their
-    /// owners.
+    /// At shutdown, waits briefly until the values that this core has received have reached the
+    /// nodes that aggregate their metrics (the owners).
     #[boxed]
     pub async fn drain(&self) {
         if let Some(member) = self.member.get() {

@@ -213,8 +213,9 @@ impl<'a> Pass<'a> {
     }
 
     /// Records in `part` the fingerprint of each series in one piece of a scrape response, and
-    /// whether its sample is stored. Stops at an error or at `sample_limit`. Returns the indexes of
-    /// the new series.
+    /// whether its sample is stored. Returns the indexes of the new series.
+    ///
+    /// Stops at an error. Series beyond `sample_limit` are counted, but not recorded.
     async fn read(
         &mut self,
         keys: &Keys,

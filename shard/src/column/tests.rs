@@ -71,8 +71,11 @@ fn value_columns_round_trip() {
     }
 }
 
-/// The values are multiples of 4096, like sizes of memory, except for the first few. A long run of
-/// them is then replaced by NaN.
+/// The encoder stores two kinds of values separately, as exceptions: those that do not share the
+/// others' common divisor, and those that are not decimals.
+///
+/// Here all but the first few values are multiples of 4096, like sizes of memory. A page's worth of
+/// the multiples, and one more value, are then replaced by NaN.
 #[test]
 fn exceptions_of_both_kinds_round_trip() {
     let mut random = Random::new("exceptions_of_both_kinds_round_trip");

@@ -159,8 +159,8 @@ impl Search<'_> {
     }
 
     /// Asks the C library, for sources such as mDNS. Its errors do not distinguish a missing name
-    /// from a failure, so all count as a missing name. Only the DNS source can then report a
-    /// failure.
+    /// from a failure, so all count as a missing name. The result is a failure only if the call
+    /// cannot be completed, as on a timeout.
     async fn in_system(&self) -> Found {
         let name = self.name.to_owned();
         let slot = self.system.acquire().await;
