@@ -155,9 +155,10 @@ impl Catalog {
     /// The id under which the data directory `own` makes and prunes backups at this destination.
     /// Normally that is the directory's own id.
     ///
-    /// If the newest backup under that id has a generation that `own` has never had, a copy of the
-    /// directory made it. Then `own` continues under a derived id, so that the two do not prune
-    /// each other's backups.
+    /// A directory gets a new random number, its generation, at each start and snapshot, and a
+    /// backup records the latest one. If the newest backup under the id has a generation that `own`
+    /// does not know, a copy of the directory made it. Then `own` continues under a derived id, so
+    /// that the two do not prune each other's backups.
     #[must_use]
     pub fn directory_of(&self, own: &DirectoryId) -> String {
         let place_of = |backup: &Backup| {

@@ -83,8 +83,9 @@ pub struct RecordedRun {
 }
 
 impl RecordedRun {
-    /// Whether the claim `key` was written during this run of the node, with a sequence number up
-    /// to the recorded one.
+    /// Whether the claim `key` was written in the run of the node that `self` records, with a
+    /// counter up to the recorded one. A claim is a document in the bucket that lists the objects a
+    /// node needs.
     pub(crate) fn has(&self, key: &ClaimKey) -> bool {
         self.run.0 == key.run && key.counter <= self.counter
     }
@@ -288,9 +289,12 @@ impl Stubs {
         Ok(objects)
     }
 
-    /// Adds to `contents` a stub (local index of an object) that a core still uses but whose file
-    /// is missing, from the cache. The node's claim then still lists the object, which keeps it in
-    /// the bucket, and the stub can be restored from the claim.
+    /// Adds to `contents`, from the cache, a stub (local index of an object) that a core still uses
+    /// but whose file is missing.
+    ///
+    /// The node's claim (its list of needed objects, stored in the bucket) then still has the
+    /// object. That protects the object from garbage collection, and the stub can be restored from
+    /// the claim.
     fn add_missing(&self, (namespace, name): NamespaceFile, contents: &mut Contents) {
         contents.missing.push((namespace, name));
         let known = self.known.borrow();
@@ -322,8 +326,9 @@ impl Stubs {
         for entry in file::list_dir(&blocks).await? {
             let Ok(namespace) = entry.name.parse().map(NamespaceId) else { continue };
             let dir = blocks.join(&entry.name);
-            // Read the tombstones before the stubs. A tombstone is removed only after the stubs
-            // that it covers, so in this order the claim has no stub without its tombstones.
+            // Read the tombstones before the stubs (local indexes of objects in the bucket). A
+            // tombstone is removed only after the stubs that it covers, so in this order `contents`
+            // never has a stub whose tombstone was removed during the scan.
             let tombstones = read_if_there(&dir.join(tombstones::FILE_NAME)).await?;
             let document = read_if_there(&dir.join(NAMESPACE_FILE)).await?;
             let stubs = self.scan_namespace((&dir, namespace), &mut contents, seen).await?;

@@ -108,8 +108,8 @@ impl Deleter {
                 .collect()
         };
 
-        // Samples that rules keep out of the unaggregated namespace are stored in `inputs`. A
-        // deletion from the unaggregated namespace applies to them too.
+        // Samples that downsampling rules drop from the unaggregated namespace (`source`) are
+        // stored in the hidden namespace `inputs`. A deletion from `source` applies to them too.
         let what = Arc::clone(&self.node.catalog().downsampling);
         let mut namespaces: BTreeSet<_> = namespaces;
         if what.source.is_some_and(|source| namespaces.contains(&source)) {
@@ -375,8 +375,9 @@ impl Deleter {
         self.finish_purge(namespace, last, purged).await
     }
 
-    /// Has all cores switch to the files that some have rewritten under the tombstones up to
-    /// `last`. Returns whether every core is clean.
+    /// Has all cores switch to the rewritten files in `purged`, to which the tombstones up to
+    /// number `last` were applied. Returns whether every core has reported that no deleted sample
+    /// is left.
     async fn finish_purge(
         &self,
         namespace: NamespaceId,

@@ -28,7 +28,8 @@ impl TokenBucket {
         }
     }
 
-    /// Returns tokens that were not used.
+    /// Puts tokens that were taken but not used back into the bucket. `cost_ns` is the amount,
+    /// measured by the time that it takes to refill them.
     pub(crate) fn give_back(&self, cost_ns: u64) {
         let earlier = |full_ns: u64| full_ns.saturating_sub(cost_ns);
         self.full_ns.update(Relaxed, Relaxed, earlier);

@@ -700,7 +700,8 @@ impl NamespaceStore {
         self.table.cold(series.0).shard
     }
 
-    /// The hash of the id of `series`. For replayed series it is computed on first use.
+    /// The hash that decides the shard of `series`, derived from its labels. For a series that was
+    /// replayed from the commit log, it is computed on first use.
     #[must_use]
     pub fn hash(&self, series: SeriesOrdinal) -> u32 {
         let known = &self.table.cold(series.0).hash;

@@ -271,8 +271,11 @@ impl Volumes {
         self.receipts.values().flatten().any(|receipt| receipt.source == source)
     }
 
-    /// Forgets which files were received from other nodes for the blocks that overlap a time range,
-    /// because samples are removed there.
+    /// Forgets the records of files received from other nodes, for the blocks that overlap a time
+    /// range.
+    ///
+    /// Call it after removing samples in that range: such a record says that this core has all the
+    /// samples that it received, which may no longer be true.
     pub fn forget_receipts(&mut self, (first_ns, last_ns): (i64, i64)) {
         self.receipts.retain(|block, _| block.1 < first_ns || last_ns < block.0);
     }

@@ -242,7 +242,8 @@ impl SizeRetention {
         Ok(())
     }
 
-    /// A dry run: what `limit` and `keep` would delete now, if no other space could be freed.
+    /// A dry run: what the size `limit` would delete now, if no other space could be freed. Samples
+    /// younger than `keep` are never deleted.
     pub(super) async fn try_out(&self, limit: SizeLimit, keep: Duration) -> io::Result<SizeReport> {
         let is_in_force = self.core.shared.settings.config.retention_size == Some(limit);
         let known = self.control_plane.size_cutoffs().file_system.filter(|_| is_in_force);

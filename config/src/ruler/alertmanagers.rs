@@ -185,7 +185,8 @@ fn document_of(tree: &Tree, scheme: &str, timeout: Duration) -> Json {
     entry
 }
 
-/// Reads the entries of the last file that has the key.
+/// Reads the list `alerting.alertmanagers` from the last of the configuration files `trees` that
+/// has one.
 pub(crate) fn read_alertmanagers(
     trees: &[Tree],
     env: m3_s3::Env<'_>,

@@ -161,7 +161,7 @@ impl Writer {
         }
 
         let origin = match storage {
-            // As in M3, a request that names its namespace bypasses the rules.
+            // As in M3, a request that names its namespace bypasses the downsampling rules.
             Some(_) => Origin::Direct,
             None if is_aggregate_only => Origin::AggregateOnly,
             None => Origin::Client,

@@ -104,7 +104,8 @@ fn combine(
 }
 
 impl Node {
-    /// A core with the namespace `1m:6h` for every series.
+    /// A single-core node that downsamples all series to 1 minute, kept for 6 hours, and applies
+    /// `rules`.
     fn new(rules: &Rules) -> Self {
         let mut store = CoreStore::new(CoreId(0), SHARDS, "blocks".into());
         let options = namespace(SOURCE, None).options;

@@ -229,7 +229,8 @@ impl Query {
     }
 }
 
-/// The text of a value, whose series are in order.
+/// A query result as text, with one line for each series. The lines are sorted, so that the order
+/// of the series does not affect a comparison.
 fn text_of(value: Value) -> String {
     let mut lines: Vec<String> = match value {
         Value::Matrix(series) => series.iter().map(|one| format!("{one:?}")).collect(),

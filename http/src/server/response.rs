@@ -61,7 +61,8 @@ pub(super) fn has_body(method: Method, status: u16) -> bool {
     method != Method::Head && !matches!(status, 204 | 304)
 }
 
-/// The response to bytes that could not be read as a request.
+/// A JSON error response in the format of Prometheus' API, for errors that the HTTP server itself
+/// detects, such as a malformed request or a timeout.
 pub(super) fn error_response(status: u16, message: &str) -> Response {
     let kind = match status {
         503 => "unavailable",
@@ -96,8 +97,10 @@ pub(super) fn retry_later(request: &Request, error: ApiError) -> Response {
     response
 }
 
-/// The response to a request whose head or body arrives too slowly. A write client would treat 408
-/// as final and drop its samples, although the network or its own machine was at fault.
+/// The response to a request whose head or body arrives too slowly: normally a 408.
+///
+/// A write gets a retryable "unavailable" error instead. Its client would treat a 408 as final and
+/// drop the samples, although only the network or the client's machine was slow.
 pub(super) fn too_slow(request: &Request, why: String) -> Response {
     match write_format(request) {
         Some(format) => format.render(Err(ApiError::unavailable(why, TOO_SLOW_RETRY_S))),

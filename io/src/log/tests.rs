@@ -162,7 +162,7 @@ fn wait_until_exiting(child: &mut Child) {
     assert!(io::BufRead::lines(stdout).any(|line| line.unwrap().contains(EXITING)));
 }
 
-/// Overflows the queue of the process, and panics on a core.
+/// Starts the process's log, overflows its queue of lines, and then panics on a core.
 fn flood_and_panic() {
     super::start(notice).unwrap();
     let options = options(&DriverReport::assume(Driver::Epoll), 1);

@@ -65,7 +65,8 @@ fn joined_sides(operation: &Operation) -> [Combined; 2] {
     }
 }
 
-/// A duration as in an instant query; zero if it is negative or invalid.
+/// The milliseconds of a range or an offset, with `step()` and `range()` counting as zero, as in an
+/// instant query. Zero if the duration is absent, negative or invalid.
 fn length_ms(duration: Option<&DurationExpr>) -> i64 {
     duration.and_then(|duration| duration.eval(0, 0).ok()).unwrap_or(0).max(0)
 }
@@ -121,9 +122,10 @@ impl Expr {
                     open.extend(param.as_deref().map(inner));
                 }
                 ExprKind::Binary { first, rest } => {
-                    // Go through the operators from right to left. Each operand is affected by the
-                    // operator before it and by the one after it, and `of_left` carries the effect
-                    // of the latter.
+                    // A join may combine an operand's series of different jobs or instances. In `a
+                    // + b + c`, both operators can do that to `b`. The loop goes from right to
+                    // left, and `of_left` holds what the operator to the right of the current
+                    // operand combines on its left side.
                     let mut of_left = Combined::default();
                     for operation in rest.iter().rev() {
                         let [left, right] = joined_sides(operation);

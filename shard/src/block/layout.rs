@@ -95,7 +95,8 @@ impl Header {
     /// The assignment of series to shards and cores that the file was written with.
     pub(super) fn shards(&self) -> ShardMap {
         ShardMap {
-            // This program never writes a file with zero shards or cores.
+            // A valid file has at least one shard. The lower bound prevents a division by zero if a
+            // header says otherwise.
             num_shards: self.num_shards.get().max(1),
             core_count: self.cores.get(),
             hash_seed: self.hash_seed.get(),

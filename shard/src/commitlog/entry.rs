@@ -201,12 +201,8 @@ impl Payload {
         self.bytes.extend_from_slice(content);
     }
 
-    /// Appends the start times of samples. Each entry is encoded as its difference from the one
-    /// before it.
-    ///
-    /// # Panics
-    ///
-    /// If there are 2^32 or more.
+    /// Appends the start times of samples. The series, timestamp and start time of each item in
+    /// `all` are encoded as differences from those of the item before it.
     pub fn details(&mut self, namespace: NamespaceId, all: &[SeriesDetails]) {
         if all.is_empty() {
             return;

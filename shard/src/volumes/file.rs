@@ -180,7 +180,7 @@ impl VolumeFile {
     }
 
     /// How often searches have copied their matching series out of the file ([`Self::extract`])
-    /// since it was closed.
+    /// instead of opening it. [`Self::open`] and [`Self::close`] reset the count.
     #[must_use]
     pub fn extract_count(&self) -> u32 {
         self.last_extract.borrow().as_ref().map_or(0, |last| last.count)

@@ -21,7 +21,7 @@ const COUNTERS: usize = 8;
 /// A number for each counter.
 pub(super) type Totals = [u64; COUNTERS];
 
-/// `coordinator.statsd`
+/// The configuration section `coordinator.statsd` for the node on `host`.
 pub(super) fn settings(host: HostId) -> Value {
     json!({ "listenAddress": format!("{}:{PORT}", host.ip()), "flushInterval": "2s",
         "policy": format!("{LONG_S}s:{RETENTION}") })
@@ -80,9 +80,13 @@ pub(super) async fn check_exact(sim: &Simulation) -> Result<(), String> {
     if stored == sent { Ok(()) } else { Err(format!("{stored:?} of {sent:?}")) }
 }
 
-/// First all owners die during a write, once with new counters and once with stored ones. Then each
-/// owner ends in turn while increments go to all nodes. Then all end between two increments, and
-/// only storage has the totals. At last two owners store the same intervals.
+/// Checks that StatsD totals stay right when their owners fail. The owners are the three nodes that
+/// each aggregate all increments; normally only one of them stores the totals of a flush interval.
+///
+/// First all owners crash during a write, once with new counters and once with stored ones. Then
+/// each owner in turn stops or crashes while increments go to all nodes. Then all crash between two
+/// increments, so that only storage has the totals. Last, a network partition makes two owners
+/// store the same intervals.
 pub(super) async fn takeovers(stage: &Stage) {
     let [a, b, l, _] = stage.nodes();
     let sim = &stage.sim;
@@ -119,9 +123,11 @@ pub(super) async fn takeovers(stage: &Stage) {
     contest(stage).await;
 }
 
-/// All owners lose their power while the write of an interval is synced on only one of the three
-/// replicas. The other two continue with smaller increments before that replica returns, so its
-/// samples would be higher than the later ones.
+/// Cuts the power of the three nodes that aggregate StatsD counters, when the totals of a flush
+/// interval are on the disk of `a` only.
+///
+/// The other two restart first, and continue with smaller increments. So the totals that `a` brings
+/// back are higher than later ones, but queries must never see a total fall.
 async fn die_during_write(stage: &Stage) {
     let [a, b, l, _] = stage.nodes();
     let sim = &stage.sim;
@@ -149,9 +155,12 @@ async fn die_during_write(stage: &Stage) {
     sim.statsd_sent.replace(stored);
 }
 
-/// Two owners that do not reach each other get different increments. The third makes a majority
-/// with either, and loses its own values by a crash. Then one of the two ends, and the other
-/// stores alone.
+/// Makes two of the three nodes that aggregate StatsD counters store different totals for the same
+/// flush intervals.
+///
+/// `a` and `b` cannot reach each other, and get different increments. `l` forms a write majority
+/// with either, and loses the increments in its memory by a crash. Then `a` or `b` crashes, and the
+/// other stores the totals alone.
 async fn contest(stage: &Stage) {
     let [a, b, l, _] = stage.nodes();
     let sim = &stage.sim;
