@@ -38,6 +38,18 @@ const queries: Check = {
   },
 }
 
+const newest: Check = {
+  name: 'prometheus: a link with a step or an end shows the newest samples',
+  run: async ({ page, open }, { node }) => {
+    const sampleMs = Date.now() - 1000
+    await fetch(`${node}/api/v1/import/prometheus`, { method: 'POST', body: `just_begun 1 ${sampleMs}` })
+    for (const time of ['g0.res_type=fixed&g0.res_step=3600', `g0.end_input=${sampleMs / 1000}&g0.res_step=60`]) {
+      await open(`query?g0.expr=just_begun&g0.tab=graph&g0.range_input=1h&${time}`)
+      await hasText(page.getByRole('group', { name: 'Series' }), 'just_begun')
+    }
+  },
+}
+
 const pages: Check = {
   name: 'prometheus: each page opens its view, and Back leaves it',
   run: async ({ page, open }) => {
@@ -99,6 +111,8 @@ const filters = (binary: string): Check => ({
       await lists('targets?search=federate', 'Targets', [/^up/])
       await lists('service-discovery?pool=shop%2Fgood', 'Targets', [/^up/, /^dropped/])
       await lists('service-discovery?state=dropped&search=wrong', 'Targets', [/^dropped.*shop\/wrong/])
+      await lists('service-discovery?state=active&search=__metrics_path__=/missing', 'Targets', [/^down/])
+      await lists('targets?search=job="shop/good"', 'Targets', [/^up/])
       await open('targets?pool=gone')
       const job = page.getByRole('combobox', { name: 'Job' })
       await hasText(job, 'gone (no such job)')
@@ -106,6 +120,7 @@ const filters = (binary: string): Check => ({
 
       await lists('alerts?state=firing&state=pending', 'Rules', [/^firingLoud/, /^pendingWaiting/])
       await lists('alerts?search=quiet', 'Rules', [/^inactiveQuiet/])
+      await lists('alerts?search=a="2"', 'Rules', [/^failingBroken/])
       await lists('rules?health=err', 'Rules', [/^failingBroken/])
       await lists('rules?health=ok', 'Rules', [/^firingLoud/, /^pendingWaiting/, /^inactiveQuiet/])
     })
@@ -185,4 +200,4 @@ const settings = (binary: string): Check => ({
   },
 })
 
-export const prometheus = (binary: string): Check[] => [queries, pages, filters(binary), prefixed, settings(binary)]
+export const prometheus = (binary: string): Check[] => [queries, newest, pages, filters(binary), prefixed, settings(binary)]

@@ -161,6 +161,18 @@ export const results: Check[] = [
     },
   },
   {
+    name: 'results: expressions that were run at different times have the same times in one graph',
+    run: async ({ page, open }) => {
+      await open(`${searchFor('vector(time())', 'vector(time())')}&g0.step_input=600&g1.step_input=600`)
+      await page.getByRole('button', { name: 'Run', exact: true }).last().click()
+      await page.getByRole('button', { name: 'One graph' }).click()
+      const graph = page.getByRole('region', { name: 'All expressions' })
+      await hasText(graph.locator('.legend-row'), '#2')
+      await isSettled(page)
+      assert.match(await download(graph), /Z,([\d.]+),\1\r\n$/)
+    },
+  },
+  {
     name: 'results: a spreadsheet gets numbers as numbers and labels as text',
     run: async ({ page, open }) => {
       const main = page.getByRole('main')

@@ -249,6 +249,8 @@ const many: Check = {
     await page.reload()
     await hasText(first, /^team-8765$/)
     assert.equal(await rowsOf(page, 'Tenants').count(), 1)
+    await page.getByLabel('Search tenants').fill('team="team-8766"')
+    await hasText(first, /^team-8766$/)
   },
 }
 

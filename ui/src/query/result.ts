@@ -14,7 +14,7 @@ import { type ApiResponse, ApiError } from '../api/request'
 import { columnsOf } from './graphite/columns'
 import type { Panel } from './state'
 import { rangeSelectorsOf } from './subexpressions'
-import { autoStep, formatDuration, grid } from './time'
+import { autoStep, exactGrid, formatDuration, grid } from './time'
 
 /** Series are limited so that a result has about this many values, unless the user loads all. */
 const NUMBERS_MAX = 500_000
@@ -74,7 +74,9 @@ export interface ResultRequest {
 /** The step of a panel's graph and its first and last time, in milliseconds. */
 export function gridOf({ span, step: chosen }: Panel, now: number, width: number) {
   const step = chosen ?? autoStep(span.range, width)
-  return { step, ...grid(span, step, now) }
+  // Rounding lets a refresh use the query cache. But it hides up to one step of the newest data.
+  const isRounded = chosen === null && span.end === null
+  return { step, ...(isRounded ? grid : exactGrid)(span, step, now) }
 }
 
 export async function fetchGraph({ panel, now, width, all }: ResultRequest, signal: AbortSignal): Promise<GraphResult> {

@@ -121,9 +121,14 @@ export function autoStep(range: number, width: number): number {
   return STEPS.find((one) => one >= step) ?? Math.ceil(step / 86_400_000) * 86_400_000
 }
 
-/** The first and last time of a range query: multiples of the step, so that a refresh evaluates the same times. */
-export function grid({ range, end }: Span, step: number, now: number): { start: number; end: number } {
-  const last = Math.floor((end ?? now) / step) * step
+/** The first and last time of a range query whose last point is at the end of the span. */
+export function exactGrid({ range, end }: Span, step: number, now: number): { start: number; end: number } {
+  const last = end ?? now
   // The length does not depend on the time, so that the node lists a query over 1h as that.
   return { start: last - Math.floor(range / step) * step, end: last }
+}
+
+/** The first and last time of a range query: multiples of the step, so that a refresh evaluates the same times. */
+export function grid({ range, end }: Span, step: number, now: number): { start: number; end: number } {
+  return exactGrid({ range, end: Math.floor((end ?? now) / step) * step }, step, now)
 }

@@ -123,7 +123,11 @@ export function QueryView({ params }: ViewProps) {
             class="quiet"
             aria-pressed={combined}
             title="Draw all expressions in one graph"
-            onClick={() => show({ panels: combined ? synced : synced.map(asGraph), combined: !combined })}
+            onClick={() => {
+              // Panels that were run at different times can have different grids.
+              if (!combined) runAll()
+              show({ panels: combined ? synced : synced.map(asGraph), combined: !combined })
+            }}
           >
             One graph
           </button>

@@ -17,7 +17,8 @@ export type Job = { name: string } & Record<State, number>
 export function rowsOf({ activeTargets, droppedTargets }: Targets): Row[] {
   const active = activeTargets.map((target): Row => {
     const key = [target.scrapePool, target.scrapeUrl, ...pairTexts(target.labels)].join(' ')
-    return { key, text: `${key} ${target.owner ?? ''} ${target.lastError}`, state: target.health, target }
+    const text = [key, target.owner ?? '', target.lastError, ...pairTexts(target.discoveredLabels)].join(' ')
+    return { key, text, state: target.health, target }
   })
 
   // Discovered labels can be too long for a URL, and a position in the list changes with every discovery.

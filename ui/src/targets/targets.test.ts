@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { RelabelRule, RelabelStep } from '../api/targets'
+import type { RelabelRule, RelabelStep, Target } from '../api/targets'
 import { type Effect, effectsOf, settingsOf } from './relabeling'
 import { rowsOf } from './rows'
 
@@ -37,4 +37,16 @@ test('dropped targets have distinct keys, which other addresses do not change', 
   }
   expect(new Set(keysOf('a', 'a')).size).toBe(2)
   expect(keysOf('b', 'a', 'a').slice(1)).toEqual(keysOf('a', 'a'))
+})
+
+test('a search reads the discovered labels of an active target, but its key omits them', () => {
+  const target: Target = {
+    ...{ scrapePool: 'probes', scrapeUrl: 'http://a/probe', globalUrl: '', owner: null, through: null },
+    ...{ labels: { env: 'prod' }, discoveredLabels: { __param_module: 'icmp' } },
+    ...{ health: 'up', lastError: '', lastWriteError: '', lastScrape: '', lastScrapeDuration: 0 },
+    ...{ scrapeInterval: '1m', scrapeTimeout: '10s' },
+  }
+  const [row] = rowsOf({ activeTargets: [target], droppedTargets: [], droppedTargetCounts: {} })
+  expect(row?.text).toContain('__param_module=icmp')
+  expect(row?.key).toBe('probes http://a/probe env=prod')
 })

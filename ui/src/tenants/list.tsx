@@ -55,7 +55,9 @@ export function TenantList({ tenancy, params }: ViewProps & { tenancy: Tenancy }
   const filter = FILTERS.find(({ name }) => name === params.get('show'))
   const all = useMemo(() => tenancy.tenants.map(rowOf), [tenancy])
   const words = wordsOf(text)
-  const rows = all.filter((row) => hasWords(row.tenant, words) && (filter?.keeps(row) ?? true))
+  // A copied label, such as `team="shop"`, finds its tenant. The label's name alone must not find them all.
+  const prefix = text.includes('=') ? `${tenancy.label}=` : ''
+  const rows = all.filter((row) => hasWords(prefix + row.tenant, words) && (filter?.keeps(row) ?? true))
 
   const total = (tone: Row['tone']) => {
     const found = all.filter((row) => row.tone === tone).length
