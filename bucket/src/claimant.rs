@@ -160,7 +160,8 @@ impl Claimant {
         self.written.borrow().iter().map(|key| key.store).collect()
     }
 
-    /// Whether the node has written the claim `key` since it started.
+    /// Whether the claim (list of needed objects) with the bucket key `key` was written by this
+    /// node since it started.
     #[must_use]
     pub fn has_written(&self, key: &str) -> bool {
         ClaimKey::parse(key).is_some_and(|key| key.run == self.run)

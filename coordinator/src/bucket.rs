@@ -303,8 +303,8 @@ impl BucketManager {
         self.download(inventory, next.stub.object.range_ns).await
     }
 
-    /// Downloads the bucket's objects for `range_ns`. The full block files replace the stubs, which
-    /// have only the objects' labels and index.
+    /// Downloads the bucket's objects for `range_ns`, and returns whether there were any. The full
+    /// block files replace the stubs, which have only the objects' labels and index.
     async fn download(
         &self,
         inventory: &Inventory,

@@ -120,7 +120,8 @@ pub(crate) fn namespace(
 }
 
 impl Fetcher {
-    /// Admits a read with the timeout of its request.
+    /// Checks that the node has memory for another read, and starts the request's timeout. At the
+    /// memory limit it may first wait for a flush to free some.
     pub(crate) async fn admit(&self, fetch: &FetchOptions) -> Result<ReadPermit, CoordinatorError> {
         ReadPermit::acquire(&self.node, &self.shared.storage.memory, fetch.timeout).await
     }
@@ -200,7 +201,8 @@ impl Fetcher {
         self.remotes.get().is_some_and(|all| all.filters.read == crate::remote::Filter::RemoteOnly)
     }
 
-    /// The reader for a request. The node's reads of its own data involve no peers.
+    /// The reader for a request. If the node reads its own data for its own use (`fetch.is_own`),
+    /// the reader involves no other nodes.
     pub(crate) fn reader(&self, fetch: &FetchOptions) -> Reader {
         let cluster = self.cluster.get().filter(|_| !fetch.is_own).cloned();
         Reader {
@@ -214,7 +216,7 @@ impl Fetcher {
         }
     }
 
-    /// The namespaces that serve a read from `start_ms` to `end_ms`, the finest resolution first:
+    /// The namespaces that serve a read of `range`, in milliseconds, the finest resolution first:
     /// those that the request names, or else those that suit the range.
     pub(crate) fn sources(
         &self,

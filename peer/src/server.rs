@@ -249,8 +249,9 @@ impl ServerLink {
         let Options { requests_max, window_bytes, request_bytes_max, .. } = *self.options;
         let total = self.bytes.get() + bytes;
 
-        // `window_bytes` limits the request bytes in progress in each lane (class of requests). A
-        // single larger request is allowed too, if it is the only one in its lane.
+        // Each lane (class of requests) may have `requests_max` requests and `window_bytes` in
+        // progress, or a single larger request. The server does not know a request's lane, so with
+        // several lanes it checks only the sum of their limits.
         if self.has_lanes {
             count <= LANES * requests_max as usize
                 && total <= LANES * window_bytes.max(request_bytes_max)

@@ -447,8 +447,8 @@ async fn receive_writes() {
     }
 }
 
-/// The labels of the whole burst do not fit into memory, and all its samples are in one forwarding
-/// window.
+/// Forwarding reads and sends the stored samples one time window after another. Here one window has
+/// all samples of the burst, whose labels do not all fit into memory.
 #[test]
 #[ignore = "system"]
 fn a_burst_is_forwarded_and_compared_within_the_limit() {

@@ -46,7 +46,8 @@ impl Placement {
         })
     }
 
-    /// The set that each shard belongs to.
+    /// For each shard, the id of the shard set (instances that own the same shards) that owns it. A
+    /// moving shard counts for the set that it moves to.
     fn owning_sets(&self) -> Vec<u32> {
         let owner = |replicas: Vec<(&Instance, &Shard)>| {
             let decisive = replicas.iter().max_by_key(|(_, its)| its.is_joining());

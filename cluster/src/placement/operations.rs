@@ -252,7 +252,8 @@ impl Placement {
         Ok(())
     }
 
-    /// Returns whether a weight or an isolation group has changed.
+    /// Copies the weights, isolation groups and endpoints that are set in `changed` to the
+    /// instances with the same ids. Returns whether a weight or an isolation group has changed.
     fn update(&mut self, changed: &[Instance]) -> bool {
         let mut is_uneven = false;
         for given in changed {

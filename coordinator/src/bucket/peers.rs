@@ -86,7 +86,8 @@ impl Polled for BucketManager {
 }
 
 impl BucketManager {
-    /// Drops the lists of nodes that have left, since another machine may get the same id.
+    /// Forgets which objects in the bucket were reported by nodes that have left the cluster, since
+    /// another machine may get the same node id.
     pub(super) fn forget_removed_peers(&self) {
         let Some(layout) = self.cluster.get().and_then(|cluster| cluster.layout()) else { return };
         self.peers.borrow_mut().lists.retain(|id, _| layout.topology.storing().any(|of| of == id));
@@ -183,7 +184,8 @@ impl BucketManager {
         Some(groups.into_values().collect())
     }
 
-    /// The shards that the node has or copies; `None` on a standalone node, which has all.
+    /// The shards that the node has or is copying. `None` on a standalone node, which has all, and
+    /// on a cluster node that has no placement yet.
     pub(super) fn held_shards(&self) -> Option<ShardSet> {
         let cluster = self.cluster.get()?;
         Some(cluster.layout()?.topology.held_by(&cluster.me.id))

@@ -20,8 +20,11 @@ pub enum Receiver {
 /// One core's client of a remote write endpoint.
 pub trait ForwardTarget {
     /// Makes one attempt, within the configured timeout, to send a compressed request of remote
-    /// write 1.0. Several may be in progress at once. `window_ms` is the start of the forwarding
-    /// windows that the samples are from, and `None` for late samples.
+    /// write 1.0. Several may be in progress at once.
+    ///
+    /// Stored samples are forwarded one time range after another. `window_ms` is the start of the
+    /// range that `body` is from, which the target needs to keep the samples from undoing a
+    /// deletion. It is `None` for samples that arrived after their range was forwarded.
     fn send<'a>(&'a self, body: &'a [u8], window_ms: Option<i64>) -> Sending<'a>;
 }
 

@@ -217,8 +217,9 @@ impl Owners {
         }
     }
 
-    /// Checks that `node` responds, with a trivial request. Errors are ignored, since a node that
-    /// fails the probe also fails its part of the read.
+    /// Sends `node` a trivial request and waits for the response, so that the caller can detect a
+    /// stalled node by the delay. Errors are ignored, since a node that fails the probe also fails
+    /// its part of the read.
     async fn probe(&self, node: &Arc<str>) {
         if let Some(cluster) = &self.reader.cluster {
             let deadline = time::now().plus(cluster.levels().fetch_timeout);

@@ -46,8 +46,8 @@ impl Tag {
 
     pub(crate) const BUCKETS: usize = 256;
 
-    /// A hash of this tag, which identifies a core of a replica, below [`Self::BUCKETS`]. Tags are
-    /// the numbers of a table's first entries, so the tags of one node's cores seldom collide.
+    /// A hash below [`Self::BUCKETS`], to look up the replica's core that this tag identifies in an
+    /// array. Tags are mostly small consecutive numbers, so their hashes seldom collide.
     #[inline(always)]
     pub(crate) const fn bucket(self) -> usize {
         self.0 as usize % Self::BUCKETS
@@ -246,8 +246,8 @@ impl RouteTable {
         word.map_or(0, |word| word.load(Acquire))
     }
 
-    /// The series id that [`Self::set_decision`] has stored for an entry, together with the
-    /// decision of its tenant's series limits.
+    /// The id of an entry's series, as [`Self::set_decision`] stored it when the tenant's series
+    /// limits admitted or rejected the series. Zero if none was stored.
     pub(crate) fn series_id(&self, entry: u32) -> u64 {
         self.decisions.get().map_or(0, |all| all.series_ids[entry as usize].load(Relaxed))
     }

@@ -127,8 +127,9 @@ impl Snapshotter {
         names.filter(|name| stores.keeps(name)).copied().collect()
     }
 
-    /// Links this core's commit log up to segment `last`. Core 0 also links the logs of earlier
-    /// runs.
+    /// Hard-links or copies this core's commit log segments, up to and including `last`, into the
+    /// snapshot `dir`, and returns their ids. Core 0 also adds all segments from before the node's
+    /// last restart.
     async fn link_log(&self, dir: &Path, last: Option<SegmentId>) -> io::Result<Vec<SegmentId>> {
         let options = self.state.log.options();
         let entries = file::list_dir(&options.dir).await?;

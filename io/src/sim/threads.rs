@@ -43,7 +43,7 @@ impl Threads {
         }
     }
 
-    /// Waits while `path` hangs.
+    /// Waits for as long as the test makes reads of `path` hang, with [`Host::hang_reads`].
     pub(super) async fn wait_for(&self, path: &Path) {
         while self.hangs.get()(path) {
             self.hangs_changed.notified().await;

@@ -166,7 +166,7 @@ impl Group {
         among.filter_map(|related| Some((&related.key.1, related.object.as_ref()?)))
     }
 
-    /// The number of its targets.
+    /// The number of the group's targets, without those beyond the limit `TARGETS_MAX`.
     #[must_use]
     pub fn count(&self) -> usize {
         self.count.min(TARGETS_MAX)

@@ -100,7 +100,9 @@ impl Outages {
         self.shared.settings.config.discovery.is_cluster()
     }
 
-    /// Notices that an outage has begun or ended. It must be called every second.
+    /// Detects the start and the end of an outage of this node: a pause, a suspension of the
+    /// machine, or the loss of the quorum. Call it every second, since a longer gap between calls
+    /// can count as a pause.
     pub(crate) fn observe(&self) {
         if !self.is_watching() {
             return;

@@ -12,7 +12,8 @@ pub enum RsaHash {
     Sha512,
 }
 
-/// Signs with the private key in a PEM text. Too slow to run on a core.
+/// Signs `message` with the RSA private key in the PEM text `key`. Call it through `run_blocking`,
+/// since it is slow and would delay all other tasks of an async thread.
 pub fn sign_with_rsa(key: &[u8], hash: RsaHash, message: &[u8]) -> Result<Vec<u8>, TlsError> {
     let scheme = match hash {
         RsaHash::Sha256 => SignatureScheme::RSA_PKCS1_SHA256,

@@ -45,7 +45,8 @@ fn bytes_of(write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     bytes
 }
 
-/// A histogram of any layout, whose counts are not all finite.
+/// A random histogram with custom or exponential buckets. Its sum may be NaN, a stale marker or the
+/// largest float.
 fn histogram(random: &mut Random) -> Histogram {
     let count = f64::from(random.below(50));
     if random.below(3) == 0 {
