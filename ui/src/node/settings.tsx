@@ -73,6 +73,10 @@ export function Flags({ params }: ViewProps) {
           onInput={(event) => type(params, 'search', event)}
         />
       </div>
+      <p class="muted">
+        The list also has every setting under its key in the configuration file. <code>m3ring --help</code> shows which
+        names work on the command line.
+      </p>
       <Table
         caption="Flags"
         columns={FLAG_COLUMNS}
