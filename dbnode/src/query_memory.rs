@@ -55,8 +55,10 @@ impl QueriesMemory {
     /// Rejects a large query before the node is full, which would fail writes and small queries
     /// too. `of_one` is the memory of this query, and `of_all` that of all queries.
     ///
-    /// For example, a query of 400 MiB beside others of 300 MiB needs 100 + 300 MiB of free memory.
-    /// Each query that fails lowers the requirement for the rest, so some of them finish.
+    /// Once all queries together exceed their share of memory, a query must leave a quarter of its
+    /// own size free, plus the size of the others: 100 + 300 MiB for a query of 400 MiB beside
+    /// others of 300 MiB. Each query that fails lowers the requirement for the rest, so some of
+    /// them finish.
     fn check_room(&self, of_one: u64, of_all: u64) -> Result<(), NoMemory> {
         let free_min = of_one / OWN_PART + of_all.saturating_sub(of_one);
         let free_min = free_min.min(of_one.saturating_mul(FREE_FACTOR_MAX));

@@ -89,8 +89,8 @@ impl Grouping {
         Labels::from_canonical(&group)
     }
 
-    /// Replaces `group` by the labels of the group that a series belongs to, both as canonical
-    /// blocks.
+    /// Overwrites `group` with the labels of the group that the series `canonical` belongs to. Both
+    /// are label sets in their encoded (canonical) form.
     pub(crate) fn select(&self, canonical: &[u8], group: &mut Vec<u8>) {
         group.clear();
         let mut listed = self.labels.iter().map(String::as_bytes).peekable();
@@ -142,7 +142,7 @@ impl Groups {
         }
     }
 
-    /// The number of the group whose labels are the block `canonical`.
+    /// The number of the group with the encoded labels `canonical`. Adds the group if it is new.
     pub(crate) fn number(&mut self, canonical: &[u8]) -> usize {
         if self.labels.get(self.last).is_none_or(|last| last.as_bytes() != canonical) {
             self.last = self.find(canonical).unwrap_or_else(|| self.add(canonical));
@@ -376,7 +376,8 @@ impl Fold {
         slices::drop_all(self.groups.into_labels().await.into_iter().zip(self.columns)).await;
     }
 
-    /// Encodes the groups; the fragment already has the operator and the grouping.
+    /// Encodes the groups and their partial aggregates. The operator and the grouping are left out,
+    /// since the receiver knows them from the query plan.
     pub(crate) async fn write(&self, out: &mut Vec<u8>) {
         write_list(&self.groups.labels, out, Labels::write).await;
         slices::write_each(out, &self.columns, |out, column| column.write(out)).await;
@@ -411,7 +412,8 @@ impl Fold {
         Ok(fold)
     }
 
-    /// The number of cells, with or without samples.
+    /// The size of the aggregation's state, in samples: one for each step (cell) that a group has
+    /// allocated, even if it is empty, plus the histograms' equivalent in samples.
     pub(crate) fn cells(&self) -> usize {
         self.columns.iter().map(|c| c.cells.len()).sum::<usize>() + self.histograms.weight()
     }

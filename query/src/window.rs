@@ -325,7 +325,8 @@ struct Walker<'a> {
 }
 
 impl Walker<'_> {
-    /// Finds the counter resets of the whole series.
+    /// Prepares the evaluation of a series: finds its counter resets or computes its prefix sums,
+    /// if the function needs them. `is_rising` says that the values are known never to decrease.
     fn prepare(&mut self, is_rising: bool) {
         self.scratch.resets.clear();
         self.scratch.extremes.clear();
@@ -608,7 +609,9 @@ impl Walker<'_> {
         self.starts.get(low).and_then(|first| first.zero_after(start_ms))
     }
 
-    /// Records whether a sample after the first of a window has an overlapping start timestamp.
+    /// Records, for a warning, whether the samples `low..high` mix two counters: one of them has
+    /// another start timestamp than its predecessor in the window, and that start lies before the
+    /// predecessor.
     fn note_overlaps(&mut self, low: usize, high: usize) {
         let next = self.overlaps.partition_point(|at| *at <= low);
         self.scratch.starts.is_overlapping |= self.overlaps.get(next).is_some_and(|at| *at < high);

@@ -61,8 +61,9 @@ impl<'a> RestoredStubs<'a> {
         let url = url.map(|url| self.moved_to.map_or(url, str::to_owned));
         let stored = btree::set(manifest.files.iter().map(|file| file.id));
 
-        // These stubs were already corrupt on the node, and are reported like other corrupt block
-        // files.
+        // The `corrupt` stubs were already corrupt on the node. Without a bucket, nothing can
+        // rebuild them, so their samples are lost. The caller reports them with the other corrupt
+        // block files.
         self.lost.extend(corrupt.into_iter().filter(|_| url.is_none()));
 
         let mut remote = Vec::new();

@@ -122,8 +122,8 @@ impl Downsampler {
         self.late.needs_saving()
     }
 
-    /// The time spans and series to downsample again, which must be saved on disk, and its version
-    /// for [`Self::set_saved`].
+    /// The time spans and series to downsample again, as a record to save on disk. Also returns the
+    /// record's version, to pass to [`Self::set_saved`] after saving.
     #[must_use]
     pub fn to_save(&self, store: &CoreStore) -> (DirtyRecord, u64) {
         let (spans, number) = self.late.to_save();
@@ -191,8 +191,8 @@ impl Downsampler {
         }
     }
 
-    /// Limits the memory for recording further series whose samples are being deleted. Beyond the
-    /// limit only the time spans are kept, and are recomputed for all series.
+    /// Allows `bytes` more memory for listing the series whose samples are being deleted. For a
+    /// series that no longer fits, the deleted time span is downsampled again for all series.
     pub const fn set_loss_room(&mut self, bytes: u64) {
         self.late.set_loss_room(bytes);
     }

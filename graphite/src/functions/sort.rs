@@ -171,8 +171,7 @@ impl Order {
 }
 
 /// Reduces `values` to the number by which M3 ranks a series and describes it in a legend. Unlike
-/// in other functions, the standard deviation is the sample standard deviation, which divides by n
-/// - 1.
+/// in other functions, the standard deviation is that of a sample, which divides by `n - 1`.
 pub(super) fn statistic(reducer: Reducer, values: &[f64]) -> f64 {
     if reducer != Reducer::Stddev {
         return reducer.reduce(values);

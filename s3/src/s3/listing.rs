@@ -64,9 +64,11 @@ impl<'a> Listing<'a> {
         (!self.is_complete).then_some(request)
     }
 
-    /// Adds a page of the listing. A page that is marked as truncated but has no continuation token
-    /// is an error. If it were taken for the last page, garbage collection could overlook the files
-    /// that list the objects in use, and delete those objects.
+    /// Adds a page of the listing.
+    ///
+    /// `parse_response` rejects a page that is marked as truncated but has no continuation token.
+    /// If such a page were taken for the last one, garbage collection could overlook the files that
+    /// list the objects in use, and delete those objects.
     pub(crate) fn add_page(&mut self, response: &Response) -> Result<(), Failure> {
         let page = ListObjectsV2::parse_response(&in_amazon_namespace(&response.text())).map_err(
             |error| {

@@ -241,8 +241,8 @@ impl BlockFile {
         found.into_iter().collect()
     }
 
-    /// The hash of the id of series `row` with the hash seed of `shards`. The first call takes some
-    /// microseconds.
+    /// The hash of the id of series `row`, with the hash seed of `shards`. Computing it takes some
+    /// microseconds, so it is cached for each row if that seed is the file's own.
     pub fn hash(&self, row: u32, shards: ShardMap) -> Result<u32, BlockError> {
         let known = self.hashes.borrow().get(row as usize).copied().unwrap_or_default();
         let is_alike = shards.hash_seed == self.shards.hash_seed;

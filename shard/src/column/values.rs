@@ -190,9 +190,9 @@ fn take_unit(mantissas: &mut [i64], apart: &mut Vec<usize>) -> (u64, i64) {
                 last = *mantissa;
             }
 
-            // An index may now be in `apart` twice. A value that was there before has a copy of the
-            // previous mantissa as its placeholder. If that copy does not fit the unit, the loop
-            // above has added the index again.
+            // An index may now be in `apart` twice. A value that the caller had already listed
+            // there has a copy of a neighbor's mantissa as its placeholder. If that copy does not
+            // fit the unit, the loop above has added the index again.
             apart.sort_unstable();
             apart.dedup();
         }

@@ -92,7 +92,8 @@ fn store_all(store: &RefCell<CoreStore>, batch: &WriteBatch) {
     assert_eq!(counts.histograms, histograms as u64, "{counts:?}");
 }
 
-/// The start time of a sample's counter; some series reset often.
+/// The start timestamp for a sample at `ms`. Series with an odd job number reset every 100 minutes;
+/// the others have no start timestamps.
 fn start_of(labels: &[u8], ms: i64) -> Option<i64> {
     let often_ms = 100 * MINUTE_MS;
     (labels.last().is_some_and(|job| job % 2 == 1)).then_some(1 + ms / often_ms * often_ms)
