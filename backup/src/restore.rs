@@ -220,7 +220,8 @@ fn substitute(
 ) -> Result<(), BackupError> {
     let path = dir.join(&file.path);
     if block_of(&file.path).is_some() {
-        // Queries that lack the samples of such a file carry a warning.
+        // An empty file with this suffix marks the block file as corrupt, so that queries which
+        // lack its samples carry a warning.
         helper::write_file(&dir.join(format!("{}{QUARANTINED}", file.path)), b"")?;
     } else if let Some(&bytes) = there.get(&file.id).filter(|_| is_segment(&file.path)) {
         // Each commit log frame has its own checksum, and replay skips the corrupt ones.
@@ -244,7 +245,8 @@ fn check_empty(dir: &Path, note: &str) -> Result<bool, BackupError> {
             || name.strip_suffix(helper::PARTIAL) == Some(RESTORING)
     };
 
-    // A folder may be the mount point of another disk, or a link to one.
+    // A node's own subdirectories may exist already if they are empty, since each may be the mount
+    // point of another disk, or a link to one.
     let is_prepared = |name: &str| {
         let inside = || blocking::list_dir(dir.join(name));
         NODE_DIRS.contains(&name)

@@ -176,8 +176,11 @@ pub(super) fn blank_unset(labels: &mut Tree) -> Vec<String> {
     names
 }
 
-/// Replaces the variables in a file's text and parses it. An unset variable is an error, unless it
-/// is in the value of a key that `is_optional`, or is kept as text and reported in `notes`.
+/// Replaces the environment variables in a file's text and parses it.
+///
+/// An unset `${NAME}` is an error, except as [`remove_unset`] describes: for example, a value whose
+/// key `is_optional` is removed, and in the [`VERBATIM`] sections it is kept as text and reported
+/// in `notes`.
 pub(super) fn parse(
     file: &Path,
     text: &str,

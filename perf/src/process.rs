@@ -191,7 +191,7 @@ pub(crate) fn pin(cpu: Option<usize>) {
 
 /// Makes the calling thread's sleeps accurate to a microsecond instead of 50.
 pub(crate) fn sleep_exactly() {
-    // SAFETY: the call sets a number of the calling thread.
+    // SAFETY: the call takes no pointer, and only sets the calling thread's timer slack.
     unsafe { libc::prctl(libc::PR_SET_TIMERSLACK, 1000_u64) };
 }
 

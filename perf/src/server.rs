@@ -61,7 +61,7 @@ impl Server {
         self.child.id()
     }
 
-    /// Waits until `path` returns 200, and returns the time since the start.
+    /// Waits until `path` returns a 2xx status, and returns the time since the server was started.
     pub(crate) fn wait_ready(&mut self, target: &Target, path: &str) -> Result<Duration, String> {
         self.wait_accepted(target, target.get(path).as_bytes())
     }

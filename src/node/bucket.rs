@@ -95,7 +95,8 @@ pub(super) async fn check_stubs(settings: &Settings, store: &CoreStore) -> Resul
     Err(StartError::NeedsBucket(record.map_or_else(|| "a bucket".to_owned(), |record| record.url)))
 }
 
-/// Uses the bucket as long as the node runs.
+/// Uploads old blocks to the bucket and maintains them there, for as long as the node runs. Returns
+/// only if no bucket is configured.
 pub(super) async fn run_bucket(core: &Core, control_plane: &ControlPlane, snapshots: &Snapshots) {
     let config = &core.shared.settings.config;
     let Some(setup) = &core.shared.settings.bucket else {

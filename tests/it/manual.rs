@@ -183,7 +183,7 @@ impl Reader {
     }
 }
 
-/// Whether `shown` matches `expected`, ignoring whitespace.
+/// Whether `shown` matches `expected`, ignoring whitespace. `...` in `expected` matches any text.
 fn is_like(shown: &str, expected: &str) -> bool {
     let [shown, expected] =
         [shown, expected].map(|text| text.split_whitespace().collect::<String>());

@@ -225,7 +225,8 @@ impl Writer {
 
             let (reply, response) = oneshot();
             let work = ShareWork::Local(WriteJob { to, buffer, samples, epoch }, header, reply);
-            // If the job cannot be sent, its reply channel is dropped with it.
+            // The error can be ignored: an unsent job drops `reply`, so awaiting `response` below
+            // reports the failure.
             let _ = sender.send(core, work).await;
             pending.push(((slot, round), unresolved, response));
         }

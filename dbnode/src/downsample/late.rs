@@ -363,7 +363,8 @@ impl DirtyWindows {
         self.held = (self.held.0.saturating_sub(1), now_ns.saturating_add(QUIET_NS));
     }
 
-    /// Whether samples are being deleted.
+    /// Whether recomputation is paused: while samples are being deleted, and for [`QUIET_NS`] after
+    /// that, since other cores may still be deleting.
     #[must_use]
     pub(super) fn is_held(&self, now_ns: i64) -> bool {
         let until_ns = self.held.1;

@@ -51,8 +51,9 @@ impl Digests {
     }
 
     /// Drops the cached digests of a range in which replicas differ, if retention rules downsample.
-    /// Such a digest may include expired raw samples that count as hidden now, because their
-    /// downsampled values have been stored since.
+    ///
+    /// Digests leave out an expired raw sample only once its downsampled value is stored. So a
+    /// digest that was cached before then still includes the sample, and differs from a fresh one.
     fn drop_cached_digests(&self, range: &DigestRange) {
         if self.cutoffs(range).is_some_and(|cutoffs| cutoffs.retentions.downsamples()) {
             self.state.digests.borrow_mut().forget(|block| block == range.period);
@@ -220,7 +221,7 @@ struct MissingSamples {
 impl MissingSamples {
     /// Merges another replica's samples of a series (`theirs`), from `from_ns` on, with this node's
     /// (`own`). Adds each resulting sample to the batch if `own` lacks it or has another value or
-    /// stamp.
+    /// write time.
     fn add(
         &mut self,
         theirs: &PackedEntry<'_>,

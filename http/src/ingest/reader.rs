@@ -386,8 +386,8 @@ impl BodyReader {
         Ok(read)
     }
 
-    /// Decodes a remote write field by field and validates its labels, after a faster decoding has
-    /// let invalid labels through.
+    /// Decodes a remote write field by field and validates its labels. It is used if the request
+    /// has extra labels, or after a faster decoding has let invalid labels through.
     pub fn read_strictly(&self, call: &WriteCall, body: &[u8]) -> Result<Body, ApiError> {
         self.remote_write(call, body, Mode::Strict)
     }

@@ -192,7 +192,7 @@ fn a_reserved_address_is_rejected_to_others_before_anyone_listens() {
         let again = Reservation::take(addr).unwrap_err();
         assert!(matches!(again, IoError::AddressInUse { .. }), "{again}");
 
-        // Other programs bind with SO_REUSEADDR, as std does, or without.
+        // Another program cannot bind the port even with `SO_REUSEADDR`, which std sets.
         let port = addr.port();
         assert!(std::net::TcpListener::bind(("127.0.0.1", port)).is_err(), "{addr}");
         assert!(std::net::TcpStream::connect(("127.0.0.1", port)).is_err(), "nobody listens");

@@ -98,7 +98,7 @@ pub(crate) struct Sink<'a> {
 }
 
 impl<'a> Sink<'a> {
-    /// Empties `batch` and writes to it from now on.
+    /// Creates a sink that adds decoded samples to the batch of `output`, which it empties first.
     pub(crate) fn new(output: impl Into<Output<'a>>, limits: DecodeLimits) -> Self {
         let Output { batch, naming } = output.into();
         batch.clear();

@@ -170,8 +170,10 @@ impl ActiveRule {
             match status {
                 Status::Firing => backend.notify(due),
                 Status::Resolved => {
-                    // A failing rule keeps its alerts firing without writing `ALERTS`. So a firing
-                    // alert's last sample may be as old as the outage tolerance.
+                    // An alert is not resolved while another with the same labels after relabeling
+                    // fires, as shown by a sample in `ALERTS` at most `age_ms` old. A failing rule
+                    // keeps its alerts firing without writing `ALERTS`, so that sample may be as
+                    // old as the outage tolerance.
                     let age_ms = group.offset_ms + group.tolerance_ms();
                     Box::pin(backend.notify_resolved(due, age_ms)).await;
                 }

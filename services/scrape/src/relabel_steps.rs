@@ -9,7 +9,8 @@ use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-/// Builds the response for the discovered `labels` of a target, which are given as a JSON object.
+/// Builds the response of `/api/v1/targets/relabel_steps`: a target's labels after each relabeling
+/// rule of `job`. `labels` are its discovered labels, as a JSON object.
 pub(crate) fn respond(job: &Job, labels: &str) -> Result<Vec<u8>, ApiError> {
     let pairs: BTreeMap<String, String> = serde_json::from_str(labels).map_err(invalid)?;
     let pairs = pairs.iter().map(|(name, value)| (name.as_str(), value.as_str()));

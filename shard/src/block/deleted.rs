@@ -62,8 +62,11 @@ impl DeletedSamples {
         rows.and(&self.first_covered).and(&self.last_covered).and_not(&self.whole)
     }
 
-    /// Reads the samples of the first few `unresolved` series. Returns a copy of `self` in which
-    /// these series are resolved: those without a remaining sample are in [`Self::whole`].
+    /// Reads the first few of the `unresolved` series, to learn whether deletions have left them
+    /// any sample.
+    ///
+    /// Returns a copy of `self` in which these series are no longer [`Self::unresolved`], and those
+    /// without a remaining sample are in [`Self::whole`].
     pub(crate) async fn resolve(
         self: &Arc<Self>,
         file: &BlockFile,

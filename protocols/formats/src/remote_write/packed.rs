@@ -37,8 +37,10 @@ pub(super) struct PackedReader {
 
 impl PackedReader {
     /// Decompresses the `elements` of a snappy block, whose header has `declared` its decompressed
-    /// length, and adds at most `samples_max` samples and their fingerprints to the batch. `None`
-    /// if any part of the body is unusual or corrupt.
+    /// length, and adds the samples and their series' fingerprints to `batch`.
+    ///
+    /// `None` if the body has more than `samples_max` samples, or is unusual or corrupt. The batch
+    /// may then hold some of the samples, so the caller must clear it.
     pub(super) fn read(
         &mut self,
         elements: &[u8],
