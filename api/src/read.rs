@@ -271,7 +271,6 @@ pub(super) fn fetch_of(options: QueryOptions) -> FetchOptions {
         range_max_ms: limits.range_ms,
         require_exhaustive: limits.require_exhaustive,
         require_no_wait: limits.require_no_wait,
-        is_own: false,
         is_check: false,
         is_for_graphite: false,
         is_for_rule: false,

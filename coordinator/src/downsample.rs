@@ -22,7 +22,6 @@ use crate::fetch::Fetcher;
 use crate::jobs::{Job, Poll, Schedule, WindowStats, WindowStatuses};
 use crate::message::Message;
 use crate::message::windows::{WindowsError, WindowsMessage};
-use crate::request::FetchOptions;
 use crate::rpc::WindowStatus;
 use crate::write::Writer;
 use m3_dbnode::DbNode;
@@ -95,7 +94,7 @@ impl WindowEvaluator {
         raw: ReadRaw,
         limits: &RequestLimits,
     ) -> Result<Option<SecondReplica>, WindowsError> {
-        let reader = self.fetcher.reader(&FetchOptions::default());
+        let reader = self.fetcher.reader();
         let series = reader.read_other_side(raw, limits).await.map_err(CoordinatorError::from)?;
         Ok((!series.is_empty()).then(|| SecondReplica::new(series, reader.shared.storage.shards)))
     }

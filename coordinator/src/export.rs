@@ -311,7 +311,7 @@ impl PieceReader {
         let deadline = fetch.deadline();
 
         loop {
-            let attempt = self.fetcher.reader(fetch).with_owners(fetch, async |owners| {
+            let attempt = self.fetcher.reader().with_owners(fetch, async |owners| {
                 self.fetcher.admit(fetch).await?;
                 let budget = Some(self.fetcher.memory(fetch));
                 work(owners, RequestLimits { budget, ..deadline.into() }).await

@@ -201,10 +201,9 @@ impl Fetcher {
         self.remotes.get().is_some_and(|all| all.filters.read == crate::remote::Filter::RemoteOnly)
     }
 
-    /// The reader for a request. If the node reads its own data for its own use (`fetch.is_own`),
-    /// the reader involves no other nodes.
-    pub(crate) fn reader(&self, fetch: &FetchOptions) -> Reader {
-        let cluster = self.cluster.get().filter(|_| !fetch.is_own).cloned();
+    /// A reader of this node's cores and, in a cluster, of the other nodes.
+    pub(crate) fn reader(&self) -> Reader {
+        let cluster = self.cluster.get().cloned();
         Reader {
             node: Rc::clone(&self.node),
             port: Rc::clone(&self.port),

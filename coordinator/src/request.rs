@@ -63,8 +63,6 @@ pub struct FetchOptions {
     pub require_no_wait: bool,
     /// The read consistency level.
     pub read_level: Option<ReadLevel>,
-    /// Whether the node reads its own data for itself. The global query limits do not apply then.
-    pub is_own: bool,
     /// Whether the node itself reads to check what it has stored. Such a read does not count in the
     /// usage statistics of metrics.
     pub is_check: bool,

@@ -223,7 +223,7 @@ impl Searcher {
         let mut notes = Notes::default();
         let mut sources = Vec::new();
 
-        let found = self.fetcher.reader(fetch).with_owners(fetch, async |owners| {
+        let found = self.fetcher.reader().with_owners(fetch, async |owners| {
             // The whole range is searched in each namespace: that costs no samples, and the
             // unaggregated one knows series that are too new for the others.
             sources = self.fetcher.sources(fetch, (start_ms, end_ms))?;

@@ -295,7 +295,7 @@ impl WindowEvaluator {
 
         let fetch = FetchOptions { read_level: Some(level), ..FetchOptions::default() };
         let limits = RequestLimits::from(time::now().plus(READ_WITHIN));
-        let read = self.fetcher.reader(&fetch).with_owners_on(side, &fetch, async |owners| {
+        let read = self.fetcher.reader().with_owners_on(side, &fetch, async |owners| {
             let mut all = Vec::new();
             for of_core in owners.read_shards(request.clone(), None, limits.clone()).all().await? {
                 all.append(&mut of_core?.series);

@@ -8,7 +8,6 @@ use crate::CoordinatorError;
 use crate::cluster::layout::Layout;
 use crate::message::windows::WindowsError;
 use crate::read::{Reader, Sharded};
-use crate::request::FetchOptions;
 use crate::rpc::ReadError;
 use m3_cluster::topology::PlanOptions;
 use m3_cluster::topology::ReadPart;
@@ -137,7 +136,7 @@ impl<'a> LeaderTurn<'a> {
     {
         let deadline = time::now().plus(within);
         let fetcher = self.busy.schedule.fetcher;
-        let reader = Reader { layout, ..fetcher.reader(&FetchOptions::default()) };
+        let reader = Reader { layout, ..fetcher.reader() };
         let start = |part: ReadPart| {
             let reader = reader.clone();
             let request = request.clone();

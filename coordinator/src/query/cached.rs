@@ -153,7 +153,7 @@ impl QueryEngine {
         if !kept.changes.is_empty() {
             let mut limits = self.fetcher.context(&request.fetch, permit).tenant_limits();
             limits.metrics.clone_from(&kept.metrics);
-            let reader = self.fetcher.reader(&request.fetch);
+            let reader = self.fetcher.reader();
             let changes = reader.with_owners(&request.fetch, async |owners| {
                 Ok(owners.last_changes(&limits).await?)
             });

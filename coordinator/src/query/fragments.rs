@@ -48,7 +48,7 @@ impl QueryEngine {
         let ReadContext { fetch, memory, .. } = context;
         let mut earlier_bytes = None;
 
-        let mut reader = self.fetcher.reader(fetch);
+        let mut reader = self.fetcher.reader();
         if self.may_be_small(context) {
             reader.small = self.small.read_of(fragments).map(Rc::new);
         }

@@ -238,7 +238,7 @@ impl QueryEngine {
             let remotes = self.fetcher.remotes.get();
             let with_rules = part.zip(remotes).filter(|(_, of)| of.selects_rule_metric(matchers));
             let part = part.filter(|_| with_rules.is_none());
-            let output = self.fetcher.reader(fetch).with_owners(fetch, async |owners| {
+            let output = self.fetcher.reader().with_owners(fetch, async |owners| {
                 let sources = self.fetcher.sources(fetch, (*start_ms, *end_ms))?;
                 all_sources.extend_from_slice(&sources);
 
@@ -250,7 +250,7 @@ impl QueryEngine {
                     series_max: context.series_max(),
                     cut: !context.limits.exhaustive || context.series_max() < context.limits.series,
                     samples_max: self.shared.query.samples_max,
-                    is_counted: !fetch.is_own && !fetch.is_check,
+                    is_counted: !fetch.is_check,
                     shards: None,
                     for_query: read.for_query,
                 };
@@ -277,7 +277,7 @@ impl QueryEngine {
                 _ => {}
             }
 
-            if !fetch.is_own && !fetch.is_check {
+            if !fetch.is_check {
                 let mut names = BTreeSet::new();
                 let all = names_of_series(series.iter().map(|one| &one.series));
                 self.in_turns(context, slices::for_each(all, |name| _ = names.insert(name))).await;

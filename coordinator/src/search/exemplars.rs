@@ -38,7 +38,7 @@ impl Searcher {
         let limits = self.fetcher.context(fetch, permit).tenant_limits();
         let mut sources = Vec::new();
 
-        let read = self.fetcher.reader(fetch).with_owners(fetch, async |owners| {
+        let read = self.fetcher.reader().with_owners(fetch, async |owners| {
             let named = vec![Source::whole(&namespace(&self.node, fetch.storage.first())?)];
             sources = self.node.catalog().with_others(named, *start_ms, *end_ms);
 
