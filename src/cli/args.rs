@@ -16,7 +16,7 @@ const FILES_MAX: usize = 16;
 const OTHER_FLAGS: [&str; 5] = ["check", "check-start", "config.file", "help", "version"];
 /// The commands of promtool, which users of Prometheus type out of habit, and their equivalents.
 /// `None` if there is none, because promtool itself serves the purpose.
-const PROMTOOL_COMMANDS: [(&str, Option<&str>); 15] = [
+const PROMTOOL_COMMANDS: [(&str, Option<&str>); 16] = [
     ("check config", Some("--check -f FILE")),
     ("check web-config", Some("--check --web.config.file FILE")),
     ("check rules", Some("rules check FILE")),
@@ -29,6 +29,7 @@ const PROMTOOL_COMMANDS: [(&str, Option<&str>); 15] = [
     ("tsdb dump", Some("export FORMAT")),
     ("tsdb create-blocks-from rules", Some("rules backfill FILE")),
     ("tsdb create-blocks-from openmetrics", Some("import openmetrics FILE")),
+    ("tsdb analyze", Some("inspect")),
     ("query", None),
     ("push metrics", None),
     ("promql", None),
@@ -59,6 +60,8 @@ pub(super) enum UsageError {
     Combination(&'static str),
     #[error("unknown flag {0}; see m3ring --help")]
     UnknownFlag(String),
+    #[error("unknown flag {0}; see m3ring {1} --help")]
+    UnknownFlagOfCommand(String, &'static str),
     #[error("unknown flag {0}; did you mean --{1}?")]
     MisspelledFlag(String, &'static str),
     #[error("{0} has no flag: write it to a file as `{yaml}`, and give that with -f", yaml = as_yaml(.0))]
@@ -84,6 +87,19 @@ pub(super) enum UsageError {
     Arguments(&'static str),
     #[error(transparent)]
     Prometheus(#[from] prometheus::FlagError),
+}
+
+impl UsageError {
+    /// If this is an unknown flag that follows the `words` of a command, refers to the help of that
+    /// command, since the general help does not list its flags.
+    fn after(self, words: &[String]) -> Self {
+        match (self, command_of(words)) {
+            (Self::UnknownFlag(flag), Ok(command)) if !words.is_empty() => {
+                Self::UnknownFlagOfCommand(flag, command.name)
+            }
+            (error, _) => error,
+        }
+    }
 }
 
 /// A parsed command line.
@@ -147,7 +163,7 @@ impl Invocation {
                     Some(flag) if flag.takes_value() => flag.apply(&value()?, &mut sources)?,
                     Some(flag) => flag.apply(inline.unwrap_or_default(), &mut sources)?,
                     None => {
-                        let setting = setting_of(name)?;
+                        let setting = setting_of(name).map_err(|error| error.after(&words))?;
                         let is_on = is_bare && setting.placeholder() == "true|false";
                         sources
                             .flags

@@ -44,6 +44,10 @@ fn errors_name_the_mistake() {
             "unknown flag --url; a command reaches the node at M3RING_URL, or at the address in its \
              configuration",
         ),
+        (
+            "rules check --lint-fatal r.yml",
+            "unknown flag --lint-fatal; see m3ring rules check --help",
+        ),
         ("--dataDir x", "unknown flag --dataDir; did you mean --data-dir?"),
         (
             "--memory.limit 1GB",
