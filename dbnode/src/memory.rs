@@ -69,7 +69,7 @@ pub struct Memory {
     rejected_queries: AtomicU64,
     /// Whether a write was rejected and little memory has been freed since.
     writes_wait: AtomicBool,
-    /// The bytes that the next flushes of all cores will take.
+    /// See [`Self::flush_bytes`].
     flush_bytes: AtomicU64,
     /// The additional bytes that flushes will take if the series without samples in memory get
     /// samples. Writes to known series are not checked for that, so new series must leave it free.
@@ -170,7 +170,8 @@ impl Memory {
         KeptFree { memory: self, bytes }
     }
 
-    /// The bytes of memory that the next flushes of all cores will take.
+    /// The bytes of memory to keep free on all cores together: an estimate for their running or
+    /// next flushes and for the growth of their series tables, plus the bytes of `keep_free`.
     #[must_use]
     pub fn flush_bytes(&self) -> u64 {
         self.flush_bytes.load(Ordering::Relaxed)

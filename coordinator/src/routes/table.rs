@@ -238,8 +238,8 @@ impl RouteTable {
         self.entries[entry as usize].hash.load(Relaxed)
     }
 
-    /// Whether the tenant's series limits have admitted or rejected an entry's series, as
-    /// `write/limit.rs` encodes it. Zero if that is undecided, or there is no such entry.
+    /// The last verdict of the tenant's series limits on an entry's series, which may be pending or
+    /// expired. `write/limit/decision.rs` encodes it. Zero if there is none, or no such entry.
     #[inline(always)]
     pub(crate) fn decision(&self, entry: u32) -> u64 {
         let word = self.decisions.get().and_then(|all| all.words.get(entry as usize));

@@ -640,7 +640,8 @@ async fn delete_some(actor: &mut Actor, namespace: Namespace) {
 }
 
 /// Deletes the series `number` of a writer, or with `None` all of the writer's series. Does nothing
-/// while a write of the affected samples is in flight.
+/// if a write of the affected samples, or any other deletion in the namespace, may still take
+/// effect: it is in flight, or got no response since the node's last start.
 async fn delete_range(
     actor: &mut Actor,
     namespace: Namespace,

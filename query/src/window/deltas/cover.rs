@@ -200,8 +200,9 @@ impl Timeline {
                 Point { time_ms, interval_ms, period_ms: 0, writers_ms: 0, is_downsampled };
 
             // If the point has no stored interval, infer one if it and the two points before it are
-            // evenly spaced. That also applies to downsampled points that are further apart than
-            // their resolution, because their sender exports less often than that.
+            // evenly spaced, at most `INFERRED_MAX_MS` apart. Within that limit, this also applies
+            // to downsampled points that are further apart than their resolution, because their
+            // sender exports less often than that.
             if !point.has_interval()
                 && let Some([first, second]) = points.last_chunk()
             {
