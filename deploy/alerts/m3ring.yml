@@ -142,8 +142,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} rejects {{ $value | humanize }} logins a minute ({{ $labels.reason }})."
           description: "wrong: a client has an outdated password or token, or someone is guessing. Prometheus drops samples that get 401, so check the senders' logs. busy: too many passwords are checked at once; give programs tokens."
-          runbook: docs/security.md#enable-authentication
-          runbook_url: http://localhost:7201/?view=docs&page=security&section=enable-authentication
+          runbook: docs/security.md#failed-logins
+          runbook_url: http://localhost:7201/?view=docs&page=security&section=failed-logins
       - alert: M3ringTlsHandshakesFail
         # TCP health checks connect and send nothing, which counts as closed or timeout.
         expr: rate(m3ring_tls_handshake_failures_total{reason!~"closed|timeout"}[10m]) * 60 > 1
@@ -152,8 +152,8 @@ groups:
         annotations:
           summary: "{{ $value | humanize }} TLS handshakes a minute fail at {{ $labels.instance }} ({{ $labels.reason }})."
           description: "The server log names a client. refused: it does not trust the node's certificate, which may have expired. client_certificate: its own is missing or not accepted. plain_http: its URL needs https."
-          runbook: docs/security.md#tls
-          runbook_url: http://localhost:7201/?view=docs&page=security&section=tls
+          runbook: docs/security.md#failed-handshakes
+          runbook_url: http://localhost:7201/?view=docs&page=security&section=failed-handshakes
       - alert: M3ringCertificateExpires
         expr: m3ring_tls_certificate_expiry_timestamp_seconds - time() < 7 * 86400
         for: 15m
@@ -216,8 +216,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot flush samples to block files."
           description: "The samples are safe in the commit log, which grows until the disk is full. The server log has the error."
-          runbook: docs/capacity-planning.md#disk
-          runbook_url: http://localhost:7201/?view=docs&page=capacity-planning&section=disk
+          runbook: docs/troubleshooting.md#flushes-fail-or-hang
+          runbook_url: http://localhost:7201/?view=docs&page=troubleshooting&section=flushes-fail-or-hang
       - alert: M3ringFlushHangs
         expr: m3ring_flush_running_seconds > 1800
         for: 5m
@@ -225,8 +225,8 @@ groups:
         annotations:
           summary: "A flush on {{ $labels.instance }} has been running for {{ $value | humanizeDuration }}."
           description: "Neither memory nor the commit log can shrink until it ends. The disk is too slow (iostat -x 5), or flushes are failing: check the server log."
-          runbook: docs/capacity-planning.md#disk
-          runbook_url: http://localhost:7201/?view=docs&page=capacity-planning&section=disk
+          runbook: docs/troubleshooting.md#flushes-fail-or-hang
+          runbook_url: http://localhost:7201/?view=docs&page=troubleshooting&section=flushes-fail-or-hang
       - alert: M3ringMemoryFull
         expr: process_resident_memory_bytes / (m3ring_memory_limit_bytes > 0) > 0.94
         for: 15m
@@ -234,8 +234,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory limit."
           description: "Writes now wait for flushes, and are rejected if those free too little. Reduce the number of active series, or give the node more memory."
-          runbook: docs/capacity-planning.md#memory
-          runbook_url: http://localhost:7201/?view=docs&page=capacity-planning&section=memory
+          runbook: docs/troubleshooting.md#memory-is-high
+          runbook_url: http://localhost:7201/?view=docs&page=troubleshooting&section=memory-is-high
       - alert: M3ringDownsamplingBehind
         expr: m3ring_downsample_waiting_seconds > 3600
         for: 15m
@@ -243,8 +243,8 @@ groups:
         annotations:
           summary: "Downsampling on {{ $labels.instance }} is {{ $value | humanizeDuration }} behind."
           description: "Nothing is lost: it catches up when there is CPU time. If it stays behind, the node has too few CPUs for its rules, or very late samples keep arriving."
-          runbook: docs/downsampling.md
-          runbook_url: http://localhost:7201/?view=docs&page=downsampling
+          runbook: docs/downsampling.md#downsampling-lags
+          runbook_url: http://localhost:7201/?view=docs&page=downsampling&section=downsampling-lags
       - alert: M3ringDownsamplingStalled
         expr: m3ring_downsample_behind_seconds > 300
         for: 15m
@@ -252,8 +252,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizeDuration }} of downsampling windows that are due and not computed."
           description: "Windows wait while a shard has too few replicas, and are lost once their samples expire. m3ring cluster status names the leader, whose server log has the cause."
-          runbook: docs/downsampling.md
-          runbook_url: http://localhost:7201/?view=docs&page=downsampling
+          runbook: docs/downsampling.md#downsampling-lags
+          runbook_url: http://localhost:7201/?view=docs&page=downsampling&section=downsampling-lags
 
   - name: m3ring-writes
     rules:
@@ -282,8 +282,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is rejecting writes because it has reached its memory limit."
           description: "Reduce the number of active series, or give the node more memory (memory.limit)."
-          runbook: docs/capacity-planning.md#memory
-          runbook_url: http://localhost:7201/?view=docs&page=capacity-planning&section=memory
+          runbook: docs/troubleshooting.md#memory-is-high
+          runbook_url: http://localhost:7201/?view=docs&page=troubleshooting&section=memory-is-high
       - alert: M3ringSamplesOutsideWindow
         expr: increase(m3ring_samples_refused_total[10m]) > 0
         for: 10m
@@ -373,8 +373,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has lost Carbon or StatsD samples."
           description: "Senders get no response and do not send them again. The server log says why samples were not stored. If UDP packets were dropped (m3ring_lines_packets_shed_total), send over TCP or to more nodes."
-          runbook: docs/ingest.md#graphite-and-statsd
-          runbook_url: http://localhost:7201/?view=docs&page=ingest&section=graphite-and-statsd
+          runbook: docs/ingest.md#lost-and-malformed-lines
+          runbook_url: http://localhost:7201/?view=docs&page=ingest&section=lost-and-malformed-lines
       - alert: M3ringLinesMalformed
         expr: increase(m3ring_lines_malformed_total[10m]) / (increase(m3ring_lines_malformed_total[10m]) + increase(m3ring_lines_taken_total[10m])) > 0.01
         for: 30m
@@ -382,8 +382,8 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the Carbon and StatsD lines that {{ $labels.instance }} receives are malformed."
           description: "They are skipped. The server log shows one a minute: correct its sender, or the port that it sends to."
-          runbook: docs/ingest.md#graphite-and-statsd
-          runbook_url: http://localhost:7201/?view=docs&page=ingest&section=graphite-and-statsd
+          runbook: docs/ingest.md#lost-and-malformed-lines
+          runbook_url: http://localhost:7201/?view=docs&page=ingest&section=lost-and-malformed-lines
       - alert: M3ringM3msgRejected
         expr: increase(m3ring_m3msg_rejected_total[15m]) > 0
         for: 5m
@@ -421,8 +421,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is rejecting queries because it has reached its memory limit."
           description: "/api/v1/status/active_queries and the slow query log show the large ones. Query fewer series or a shorter range, or give the node more memory."
-          runbook: docs/capacity-planning.md#memory
-          runbook_url: http://localhost:7201/?view=docs&page=capacity-planning&section=memory
+          runbook: docs/troubleshooting.md#memory-is-high
+          runbook_url: http://localhost:7201/?view=docs&page=troubleshooting&section=memory-is-high
       - alert: M3ringSlowQueries
         expr: increase(m3ring_slow_queries_total[30m]) / increase(coordinator_fetch_success[30m]) > 0.1
         for: 30m
@@ -469,7 +469,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} fails to send {{ $value | humanizePercentage }} of its alerts to {{ $labels.alertmanager }}."
-          description: "The Node view has the error. Check that Alertmanager, its address and the credentials."
+          description: "The Node view has the error. Check that this Alertmanager is running, and that its address and credentials are correct."
           runbook: docs/alerting.md#alertmanagers
           runbook_url: http://localhost:7201/?view=docs&page=alerting&section=alertmanagers
       - alert: M3ringAllNotificationsFail
@@ -642,8 +642,8 @@ groups:
         annotations:
           summary: "Uploads from {{ $labels.instance }} to its bucket are {{ $value | humanizeDuration }} behind."
           description: "Nothing is lost, but old blocks stay on the disk. This is expected until a node that was given a bucket has uploaded its history. Otherwise see m3ring bucket status, and if it shows no problem, raise blocks.bucket.bytesPerSecond."
-          runbook: docs/object-storage.md#outages-and-missing-objects
-          runbook_url: http://localhost:7201/?view=docs&page=object-storage&section=outages-and-missing-objects
+          runbook: docs/object-storage.md#uploads-are-behind
+          runbook_url: http://localhost:7201/?view=docs&page=object-storage&section=uploads-are-behind
       - alert: M3ringBucketObjectsMissing
         expr: m3ring_bucket_missing_objects > 0
         labels: {severity: critical}
