@@ -3,7 +3,7 @@
 //! A cluster has one set of rule files: those of the node on which they changed last. The document
 //! has an entry for each node with a digest of that node's files, so a node that restarts with
 //! unchanged files never brings older rules back. Nor does a node that starts with a missing or
-//! empty file remove that file's rules from the cluster.
+//! empty file, or a missing directory, remove those rules from the cluster.
 //!
 //! Coordinators have no ids and share one entry. A coordinator without files cannot know whether
 //! another coordinator has some, so it removes only the shared entry, not the rules. The rules are
@@ -18,7 +18,7 @@ use m3_io::external::{self, FILE_TIMEOUT};
 use m3_io::{race, run_blocking, time};
 use m3_scrape::summary_of;
 use m3_state::settings::rule_files::{
-    Namespace, RuleFilesError, check_complete, lost_names, read_files,
+    Lost, Namespace, RuleFilesError, check_complete, nonempty_paths, read_files,
 };
 use std::collections::BTreeSet;
 use std::io;
@@ -234,9 +234,9 @@ impl Manager {
             self.digest_of(FILES).is_some_and(|of| of != self.files.borrow().loaded.digest);
         let problem = match &result {
             Err(why) if differs || is_missing => Some(format!("the cluster does not have the rule files of node {me} yet: {why}")),
-            _ if differs && let Some(name) = self.lost_names().first() => Some(format!(
-                "the rule files of node {me} differ from the cluster's, and its {name} is missing \
-                 or empty: restore that file, or write groups: [] into it to remove its rules"
+            _ if let Some(lost) = self.lost_of_cluster() => Some(format!(
+                "the rule files of node {me} are not in force, since {lost} there, and the cluster \
+                 has rules from it: copy the files of another node to this one"
             )),
             _ => differs.then(|| format!(
                 "the rule files of node {me} are not in force, since another node has newer ones: \
@@ -247,9 +247,18 @@ impl Manager {
         result
     }
 
-    /// The names, without directories, of this node's rule files that are missing or empty.
-    fn lost_names(&self) -> Vec<String> {
-        lost_names(&self.env.config().ruler.files(), &self.files.borrow().texts)
+    /// This node's rule files that are missing or empty, and its missing directories.
+    fn lost(&self) -> Vec<Lost> {
+        let directories = &self.env.core.shared.settings.missing_rule_directories;
+        Lost::all(&self.env.config().ruler.files(), directories, &self.files.borrow().texts)
+    }
+
+    /// A file or directory that is lost on this node, and from which the cluster has rules.
+    fn lost_of_cluster(&self) -> Option<Lost> {
+        let documents = self.documents.borrow();
+        let theirs = &documents.as_ref()?.get(FILES)?.paths;
+        let own = &self.files.borrow().loaded.paths;
+        self.lost().into_iter().find(|lost| lost.has_rules_in(theirs, own))
     }
 
     /// The node's rule files, ready to be published. `None` unless the node currently belongs to
@@ -257,7 +266,7 @@ impl Manager {
     fn offer(&self) -> Option<Offer> {
         let others = self.node.others()?;
         others.view.topology.as_ref()?;
-        let lost = self.lost_names();
+        let lost = self.lost();
         let mut files = self.files.borrow_mut();
         files.may_be_outdated |= files.are_published || others.view.is_left_out(self.me());
 
@@ -283,19 +292,16 @@ struct Offer {
     /// The names of the Prometheus operator's files of which this node has no valid version. The
     /// cluster keeps its current version of these files.
     invalid: Vec<String>,
-    /// The names, without directories, of the node's files that are missing or empty.
-    lost: Vec<String>,
+    lost: Vec<Lost>,
     may_be_outdated: bool,
 }
 
 impl Offer {
-    /// Whether the cluster has rules in a file that is missing or empty on this node. Files are
-    /// counted, since several directories may have one of the same name.
-    fn lacks_file_of(&self, document: &Document) -> bool {
-        let count = |files: &[Namespace], name: &str| {
-            files.iter().filter(|file| base_name(file) == name && !file.is_empty()).count()
-        };
-        self.lost.iter().any(|name| count(&document.namespaces, name) > count(&self.files, name))
+    /// Whether the cluster has rules from a file or directory that is lost on this node.
+    fn lacks_rules_of(&self, document: &Document) -> bool {
+        let theirs = nonempty_paths(&document.namespaces);
+        let own = nonempty_paths(&self.files);
+        self.lost.iter().any(|lost| lost.has_rules_in(&theirs, &own))
     }
 
     fn apply(&self, document: &mut Document) {
@@ -312,7 +318,7 @@ impl Offer {
         }
 
         // The node's entry keeps its digest, so that restoring the file does not count as a change.
-        if self.lacks_file_of(document) {
+        if self.lacks_rules_of(document) {
             document.nodes.entry(self.node.clone()).or_default();
             return;
         }
@@ -386,13 +392,37 @@ mod tests {
                 placed: BTreeSet::new(),
                 files: own.as_slice().into(),
                 invalid: Vec::new(),
-                lost: lost_names(&patterns, &own),
+                lost: Lost::all(&patterns, &[], &own),
                 may_be_outdated: false,
             };
 
             offer.apply(&mut document);
             assert_eq!(document.namespaces, in_force, "after {node} with {own:?}");
             assert!(document.nodes.contains_key(node));
+        }
+    }
+
+    #[test]
+    fn a_node_that_starts_without_a_directory_removes_no_rules() {
+        let file = |name: &str| Namespace { name: name.into(), yaml: "1".into() };
+        let all = vec![file("/m/a.yml"), file("/m/rules.d/b.yml")];
+        let patterns = ["/n/a.yml", "/n/rules.d/*.yml"].map(PathBuf::from);
+        let own = [file("/n/a.yml")];
+
+        // Without a missing directory, the file was deleted on purpose.
+        for (missing, in_force) in [("/n/rules.d", &all[..]), ("/n/other.d", &all[..1])] {
+            let mut document = Document { namespaces: all.clone(), ..Document::default() };
+            let offer = Offer {
+                node: "n".to_owned(),
+                placed: BTreeSet::new(),
+                files: own.as_slice().into(),
+                invalid: Vec::new(),
+                lost: Lost::all(&patterns, &[missing.into()], &own),
+                may_be_outdated: false,
+            };
+
+            offer.apply(&mut document);
+            assert_eq!(document.namespaces, in_force, "without {missing}");
         }
     }
 

@@ -14,8 +14,9 @@ use m3_ruler::compiled::{Accounts, CompiledGroup};
 use m3_ruler::file::{Group, parse_group_within, write_group};
 use m3_ruler::id::GroupId;
 use m3_ruler::memory::NoMemory;
-use m3_state::settings::rule_files::RuleFilesError;
+use m3_state::settings::rule_files::{RuleFilesError, nonempty_paths};
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// How many copies of a group's YAML exist at most: the one that is kept, and those made while its
@@ -34,6 +35,8 @@ pub(crate) struct Loaded {
     pub(crate) digest: String,
     /// The keys of [`Document::nodes`].
     pub(crate) nodes: Vec<String>,
+    /// For the rule files: the paths of those that are not empty.
+    pub(crate) paths: Vec<PathBuf>,
     pub(crate) yaml_bytes: usize,
     /// Warnings about keys in the rule files that have no effect.
     pub(crate) warnings: Vec<String>,
@@ -58,6 +61,7 @@ impl Loaded {
             tenant: document.tenant.clone(),
             digest: digest_of_texts(&document.namespaces),
             nodes: document.nodes.keys().cloned().collect(),
+            paths: nonempty_paths(&document.namespaces),
             yaml_bytes: document.namespaces.iter().map(|one| one.yaml.len()).sum(),
             bytes_max,
             ..Self::default()

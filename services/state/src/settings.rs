@@ -14,8 +14,9 @@ use m3_io::{external, rlimits, runtime};
 use m3_metric::fetch::TagRestriction;
 use m3_metric::{MatchOp, Matcher};
 use m3_remotes::SiteError;
-use rule_files::{Namespace, RuleFilesError, missing_files, read_files};
+use rule_files::{Namespace, RuleFilesError, missing_directories, missing_files, read_files};
 use std::hash::{BuildHasher, RandomState};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -72,6 +73,8 @@ pub struct Settings {
     pub relabeling: Arc<LoadedRules>,
     /// The rule files at the start, which are valid.
     pub rule_files: Arc<[Namespace]>,
+    /// The directories of rule files that did not exist at the start.
+    pub missing_rule_directories: Vec<PathBuf>,
     /// Bytes after which the next segment of the commit log begins.
     pub segment_bytes: u64,
     /// When a core flushes and compacts.
@@ -160,6 +163,7 @@ impl Settings {
             bucket: bucket(config)?,
             relabeling: Arc::new(relabeling.transpose()?.unwrap_or_default()),
             rule_files: rule_files.into(),
+            missing_rule_directories: missing_directories(&config.ruler.files()),
             flush: FlushOptions {
                 log_bytes_max: config.flush_bytes as u64,
                 series_per_log: 1_000_000,

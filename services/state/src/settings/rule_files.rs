@@ -18,7 +18,7 @@ pub enum RuleFilesError {
     Invalid { file: String, error: FileError },
     #[error("the rule files together have more than {FILE_BYTES_MAX} bytes")]
     TooLarge,
-    #[error("{0} is empty; to remove its rules, delete it or write groups: [] into it")]
+    #[error("{0} is empty; to remove its rules, write groups: [] into it")]
     Emptied(String),
     #[error("the rule file {0} does not exist")]
     Missing(String),
@@ -56,20 +56,64 @@ pub fn missing_files(patterns: &[PathBuf]) -> impl Iterator<Item = &PathBuf> {
         .filter(|pattern| !has_wildcards(pattern) && matches!(pattern.try_exists(), Ok(false)))
 }
 
-/// The names, without directories, of the `files` that are empty, and of the files that `patterns`
-/// name without wildcards but that are not among `files`.
+/// The directories that do not exist, of the `patterns` with wildcards. Uses blocking I/O.
 #[must_use]
-pub fn lost_names(patterns: &[PathBuf], files: &[Namespace]) -> Vec<String> {
-    let is_read = |pattern: &Path| {
-        path::absolute(pattern)
-            .is_ok_and(|path| files.iter().any(|file| Path::new(&file.name) == path))
+pub fn missing_directories(patterns: &[PathBuf]) -> Vec<PathBuf> {
+    let patterns = patterns.iter().filter(|pattern| has_wildcards(pattern));
+    let directories =
+        patterns.filter_map(|pattern| Some(path::absolute(pattern).ok()?.parent()?.into()));
+    let is_missing = |directory: &PathBuf| {
+        !has_wildcards(directory) && matches!(directory.try_exists(), Ok(false))
     };
-    let patterns = patterns.iter().map(PathBuf::as_path);
-    let missing = patterns.filter(|pattern| !has_wildcards(pattern) && !is_read(pattern));
-    let empty = files.iter().filter(|file| file.is_empty()).map(|file| Path::new(&file.name));
+    directories.filter(is_missing).collect()
+}
 
-    let names = missing.chain(empty).filter_map(Path::file_name);
-    names.map(|name| name.to_string_lossy().into_owned()).collect()
+/// The paths of the `files` that are not empty.
+#[must_use]
+pub fn nonempty_paths(files: &[Namespace]) -> Vec<PathBuf> {
+    files.iter().filter(|file| !file.is_empty()).map(|file| PathBuf::from(&file.name)).collect()
+}
+
+/// A place for rules that a node's configuration names, but that has none on this node, as after a
+/// failed deployment.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Lost {
+    #[error("the file {0} is missing or empty")]
+    File(PathBuf),
+    #[error("the directory {0} is missing")]
+    Directory(PathBuf),
+}
+
+impl Lost {
+    /// All that is lost on a node that has read `files` by `patterns`. Of the `directories` that
+    /// were missing at its start, one stays lost until a file is read from it.
+    #[must_use]
+    pub fn all(patterns: &[PathBuf], directories: &[PathBuf], files: &[Namespace]) -> Vec<Self> {
+        let read = Vec::from_iter(files.iter().map(|file| Path::new(&file.name)));
+        let named = patterns.iter().filter(|pattern| !has_wildcards(pattern));
+        let named = named.filter_map(|pattern| path::absolute(pattern).ok());
+        let missing = named.filter(|path| !read.contains(&path.as_path()));
+        let empty =
+            files.iter().filter(|file| file.is_empty()).map(|file| file.name.clone().into());
+
+        let is_unread = |directory: &&PathBuf| !read.iter().any(|path| path.starts_with(directory));
+        let directories = directories.iter().filter(is_unread).cloned().map(Self::Directory);
+        missing.chain(empty).map(Self::File).chain(directories).collect()
+    }
+
+    /// Whether the nonempty files of another node, `theirs`, have rules here that this node's `own`
+    /// lack. Only the last component of a path is compared, since nodes may keep their files in
+    /// different places. Files are counted, since several may have the same name.
+    #[must_use]
+    pub fn has_rules_in(&self, theirs: &[PathBuf], own: &[PathBuf]) -> bool {
+        let is_here = |path: &&PathBuf| match self {
+            Self::File(file) => path.file_name() == file.file_name(),
+            Self::Directory(directory) => {
+                path.parent().and_then(Path::file_name) == directory.file_name()
+            }
+        };
+        theirs.iter().filter(is_here).count() > own.iter().filter(is_here).count()
+    }
 }
 
 /// Reads the files that match `patterns`, each once and in the order of their paths. As in
