@@ -25,7 +25,8 @@ Most nodes need only these keys: `dataDir`, `retention` or `retentionSize`,
   keys `scrape_configs`, `scrape_config_files`, `rule_files` and `alerting` are the exception.
 - Sizes are bytes, with an optional unit: `KiB`, `MiB`, `GiB`, `TiB`, or `KB`, `MB`, `GB`, `TB`.
 - A string is read as it is written, with or without quotes: `no`, `010` and `1.10` stay as they
-  are. Only `null` and `~` need quotes, since they mean no value.
+  are. Quote `null`, `Null`, `NULL`, `~` and the empty string, which otherwise mean no value.
+  Also quote text that YAML takes for syntax, such as `[::]:7201`.
 - `${NAME}` and `${NAME:default}` in a file are replaced by environment variables.
   Write `$${` for a literal `${`.
 - An unknown key is an error. The configuration files of M3, the database whose APIs m3ring
