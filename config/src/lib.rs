@@ -582,7 +582,7 @@ impl Config {
             sections.add_flag(setting);
             config.flag_keys.push(setting.names[0]);
         }
-        prometheus::report_overridden_retention(sources, &mut config);
+        prometheus::report_retention_flags(sources, &trees, &mut config);
 
         sections.find_cluster(&mut config)?;
         let id_has_port = aggregator::apply(&sections, &mut config)?;

@@ -61,20 +61,33 @@ impl Findings {
     }
 }
 
-/// Reports each of Prometheus' flags for retention that a file or one of the node's own flags has
-/// overridden with another value. The node may then keep less than its user expects.
-pub(super) fn report_overridden_retention(sources: &Sources, config: &mut Config) {
+/// Reports each of Prometheus' flags for retention whose effect may surprise: one that a file or
+/// one of the node's own flags overrides, and one that applies although Prometheus would ignore it.
+/// Prometheus ignores both flags if its file has the section `storage.tsdb.retention`.
+pub(super) fn report_retention_flags(sources: &Sources, trees: &[Tree], config: &mut Config) {
     let (time, size) = config.default_retention;
+    let sections = trees
+        .iter()
+        .filter_map(|tree| tree.child(&["storage"])?.child(&["tsdb"])?.child(&["retention"]));
+    let sections = Vec::from_iter(sections.filter(|section| !section.entries().is_empty()));
+
     for (setting, _) in &sources.retention_flags {
         let key = setting.names[0];
-        let (flag, is_overridden) = match key {
+        let (kind, is_overridden) = match key {
             "retention" => ("time", config.retention != time),
             _ => ("size", config.retention_size != size),
         };
+        let flag = format!("--storage.tsdb.retention.{kind}");
+
         if is_overridden {
-            let value = setting.value(config);
-            let text = format!("--storage.tsdb.retention.{flag} ({key}: {value} overrides it)");
+            let text = format!("{flag} ({key}: {} overrides it)", setting.value(config));
             push_once(&mut config.prometheus.unfollowed_flags, &text);
+        } else if sections.iter().any(|section| section.child(&[kind]).is_none()) {
+            let text = format!(
+                "storage.tsdb.retention (in Prometheus it cancels {flag}, which applies here: \
+                 remove that flag, or add {kind} to the section)"
+            );
+            push_once(&mut config.unsupported_keys, &text);
         }
     }
 }

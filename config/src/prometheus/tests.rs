@@ -267,6 +267,17 @@ fn a_retention_flag_that_a_file_overrides_is_reported() {
 }
 
 #[test]
+fn a_retention_flag_that_prometheus_would_ignore_is_reported() {
+    let warning =
+        |file| load("storage.tsdb.retention.time=1d", file).unwrap().unsupported_keys_line();
+    let only_size = warning("storage: {tsdb: {retention: {size: 100GB}}}");
+
+    assert!(only_size.unwrap().contains("cancels --storage.tsdb.retention.time"));
+    assert_eq!(warning("storage: {tsdb: {retention: {time: 1d, size: 100GB}}}"), None);
+    assert_eq!(warning("retentionSize: 100GB"), None);
+}
+
+#[test]
 fn an_unset_variable_in_a_job_is_text() {
     let file = "scrape_configs: [{job_name: a, metrics_path: '/${A}/b'}]";
     let config = load("", file).unwrap();
