@@ -236,7 +236,8 @@ impl Manager {
             Err(why) if differs || is_missing => Some(format!("the cluster does not have the rule files of node {me} yet: {why}")),
             _ if let Some(lost) = self.lost_of_cluster() => Some(format!(
                 "the rule files of node {me} are not in force, since {lost} there, and the cluster \
-                 has rules from it: copy the files of another node to this one"
+                 has rules from it: restore it in one step, as with mv. To remove those rules \
+                 instead, write groups: [] into each lost file"
             )),
             _ => differs.then(|| format!(
                 "the rule files of node {me} are not in force, since another node has newer ones: \

@@ -80,7 +80,7 @@ pub fn nonempty_paths(files: &[Namespace]) -> Vec<PathBuf> {
 pub enum Lost {
     #[error("the file {0} is missing or empty")]
     File(PathBuf),
-    #[error("the directory {0} is missing")]
+    #[error("the directory {0} is missing or empty")]
     Directory(PathBuf),
 }
 
