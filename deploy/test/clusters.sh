@@ -274,7 +274,7 @@ chart_runs_a_cluster() {
   has_members $first "$three" >"$work/attempt" || fail "the second job has changed the placement: $(cat "$work/attempt")"
   is_unready 3 >"$work/attempt" 2>&1 || fail "a pod is ready before it is added"
 
-  fourth=$(grep -o 'm3ring placement add [^`]*' docs/install.md | sed 's/.* //; s/m3ring-/one-&/g; s/NAMESPACE/shop/')
+  fourth=$(grep -o 'm3ring placement add [^` ]*' docs/install.md | sed 's/.* //; s/m3ring-/one-&/g; s/NAMESPACE/shop/')
   m3ring_in $first placement add "$fourth" -f /etc/m3dbnode/m3dbnode.yml >"$work/add.log" 2>&1 || fail "placement add $fourth"
   eventually has_members $first "$three one-m3ring-3"
   eventually probe readiness 3
