@@ -1,15 +1,18 @@
 //! The bytes of label names and values, each stored once, in order of arrival.
 //!
-//! Chunks have a fixed size and never move. So growing copies nothing, and a scan over values in
+//! Chunks never change their size or move. So growing copies nothing, and a scan over values in
 //! order of arrival reads memory forward.
 //!
 //! Always holds: a text lies within one chunk.
 
 use m3_metric::limits::LABEL_LITERAL_BYTES_MAX;
 
-/// The size of a chunk. A text that does not fit begins a new chunk, and the rest of the old chunk
-/// is wasted.
+/// The size of a full chunk. A text that does not fit begins a new chunk, and the rest of the old
+/// chunk is wasted.
 const CHUNK_BYTES: usize = 1 << 20;
+/// So many chunks at the beginning are smaller, each half the size of the next. Every core has an
+/// index for each namespace, and a second one during an eviction, so a small index must be cheap.
+const SMALL_CHUNKS: usize = 7;
 const CHUNK_SHIFT: u32 = CHUNK_BYTES.trailing_zeros();
 
 /// The position of a text: 28 bits of chunk, 20 bits of offset, 16 bits of length.
@@ -27,9 +30,11 @@ impl Arena {
     /// Stores `bytes`, at most [`LABEL_LITERAL_BYTES_MAX`] of them.
     pub(crate) fn push(&mut self, bytes: &[u8]) -> Text {
         assert!(bytes.len() <= LABEL_LITERAL_BYTES_MAX, "a canonical block's literals are bounded");
-        if self.chunks.last().is_none_or(|chunk| chunk.len() + bytes.len() > CHUNK_BYTES) {
-            self.chunks.push(Vec::with_capacity(CHUNK_BYTES));
+        if self.chunks.last().is_none_or(|chunk| chunk.len() + bytes.len() > chunk.capacity()) {
+            let chunk_bytes = CHUNK_BYTES >> SMALL_CHUNKS.saturating_sub(self.chunks.len());
+            self.chunks.push(Vec::with_capacity(chunk_bytes.max(bytes.len())));
         }
+
         let index = self.chunks.len() - 1;
         let chunk = &mut self.chunks[index];
         let offset = ((index as u64) << CHUNK_SHIFT) | chunk.len() as u64;
@@ -58,6 +63,7 @@ impl Arena {
 
     /// Bytes taken from the allocator.
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.chunks.len() * CHUNK_BYTES + self.chunks.capacity() * size_of::<Vec<u8>>()
+        let chunk_bytes: usize = self.chunks.iter().map(Vec::capacity).sum();
+        chunk_bytes + self.chunks.capacity() * size_of::<Vec<u8>>()
     }
 }

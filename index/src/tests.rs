@@ -328,3 +328,28 @@ fn a_repeated_search_tests_only_new_values() {
         }
     }
 }
+
+/// An eviction builds a new index on every core at once, and may do so at the memory limit.
+#[test]
+fn a_small_index_takes_little_memory() {
+    let series = Vec::from_iter((0..20).map(|n| labels(&[("instance", &format!("host-{n}"))])));
+
+    let bytes = index(&series).memory_bytes();
+    assert!(bytes < 64 << 10, "{bytes} bytes");
+}
+
+#[test]
+fn values_of_any_length_are_found_in_a_growing_index() {
+    let mut random = random("values_of_any_length_are_found_in_a_growing_index");
+    let longest = m3_metric::limits::LABEL_LITERAL_BYTES_MAX;
+    let lengths = [longest].into_iter().chain((0..200).map(|_| 4 + random.below(30_000)));
+    let values = lengths.zip(0..).map(|(length, n)| format!("{n:04}{}", "x".repeat(length - 4)));
+    let series = Vec::from_iter(values.map(|value| labels(&[("id", &value)])));
+    let index = index(&series);
+
+    for (ordinal, labels) in (0..).zip(&series) {
+        let value = labels.get("id").unwrap();
+        let matchers = Matchers::compile(&[Matcher::new(MatchOp::Equal, "id", value)]).unwrap();
+        assert_eq!(Vec::from_iter(index.search(&matchers).iter()), [SeriesOrdinal(ordinal)]);
+    }
+}
