@@ -10,6 +10,7 @@ use crate::limits::start_with;
 use crate::prometheus::{Prometheus, free_addr, remote_read};
 use m3_formats::remote_write::WriteRequestWriter;
 use serde_json::{Value, json};
+use std::time::Duration;
 
 /// Queries to compare with Prometheus' formatting. Each selector has at most one matcher, since
 /// older versions do not sort them.
@@ -719,8 +720,6 @@ fn work_stops_when_the_client_disconnects() {
         let metrics = parse_exposition(&node.metrics_text());
         metrics.iter().filter(|(name, _)| name.starts_with("m3ring_tasks")).map(|(_, n)| n).sum()
     };
-    let before = tasks();
-
     let form = encode_form(&[
         ("query", "quantile_over_time(0.5, slow[4h])"),
         ("start", "1700001000"),
@@ -732,11 +731,19 @@ fn work_stops_when_the_client_disconnects() {
     let head = format!("GET /api/v1/query_range?{form} HTTP/1.1\r\nHost: x\r\n\r\n");
     leaving.write_raw(head.as_bytes()).unwrap();
 
-    // Its connection, and the work on each core, are three tasks. One more or less may be
-    // the node's own.
-    wait_until("the cores to work", || tasks() >= before + 2.0);
+    // The number of tasks cannot tell when the fetch has begun, since the node's own tasks come and
+    // go. The whole query takes many times this CPU time.
+    wait_until("the query to run", || node.metric("m3ring_queries_running") == 1.0);
+    let begun = node.cpu();
+    wait_until("the cores to work", || node.cpu() >= begun + Duration::from_millis(300));
+    let working = tasks();
+
+    // The connection, and the work on each core, are three tasks. One more or less may be the
+    // node's own.
     drop(leaving);
-    wait_until("the cores to stop", || tasks() < before + 2.0);
+    wait_until("the cores to stop", || tasks() <= working - 2.0);
+    wait_until("the query to end", || node.metric("m3ring_queries_running") == 0.0);
+    assert_eq!(node.metric("coordinator_fetch_success"), 0.0, "the query has run to its end");
 }
 
 /// Runs Debian's promtool with its usual query commands.

@@ -344,7 +344,7 @@ pub(crate) async fn read_namespace(
 }
 
 /// The samples of a remote read response, as the bits of each value by series and timestamp.
-/// `generation` counts how often the aggregated namespace was created anew. Panics if one of its
+/// `generation` counts how often the aggregated namespace was recreated. Panics if one of its
 /// series is labeled with another generation, which means that deleted data has come back.
 pub(crate) fn decode_samples(
     response: &Response,
