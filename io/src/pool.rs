@@ -107,7 +107,12 @@ async fn run_boxed(work: BoxedWork) -> AnyValue {
     }
 
     let permits = PERMITS.with_borrow(|permits| permits.reads.clone());
-    match run_with_permit(&permits, async { compio::runtime::spawn_blocking(work).await }).await {
+    let run = async {
+        let task = compio::runtime::spawn_blocking(work);
+        core::skip_next_wait();
+        task.await
+    };
+    match run_with_permit(&permits, run).await {
         Ok(value) => value,
         Err(compio::runtime::JoinError::Panicked(payload)) => std::panic::resume_unwind(payload),
         Err(compio::runtime::JoinError::Cancelled) => {

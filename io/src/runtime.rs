@@ -379,7 +379,7 @@ fn block_on<T>(runtime: &compio::runtime::Runtime, future: impl Future<Output = 
         let mut future = pin!(future);
         poll_fn(|cx| {
             core::note_turn();
-            core::watch_panics(cx.waker());
+            core::note_root(cx.waker());
             assert!(!core::panicked(), "a task of this runtime panicked");
             let polled = future.as_mut().poll(cx);
             assert!(!core::panicked(), "a task of this runtime panicked");

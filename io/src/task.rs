@@ -60,6 +60,7 @@ fn start(live: core::TaskGuard, mut future: Pin<Box<dyn Future<Output = ()>>>) {
         return world.start(Box::pin(task));
     }
     compio::runtime::spawn(task).detach();
+    core::skip_next_wait();
 }
 
 /// The number of live tasks on this core.
@@ -149,10 +150,8 @@ pub fn yield_now() -> impl Future<Output = ()> {
         let now = time::now();
         if now.since(LAST_POLL.get()) >= POLL_INTERVAL_MIN {
             LAST_POLL.set(now);
+            core::skip_next_wait();
             compio::runtime::Runtime::with_current(|runtime| {
-                // A driver that was not woken has the kernel wait for no time, by a real timer. In
-                // a virtual machine that took a tenth of a query's time.
-                runtime.waker().wake();
                 runtime.poll_with(Some(Duration::ZERO));
             });
         }

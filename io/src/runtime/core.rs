@@ -59,13 +59,24 @@ pub(crate) fn live_tasks() -> usize {
     LIVE.get()
 }
 
-/// Registers the waker of the root future, to wake it when a task panics.
-pub(super) fn watch_panics(root: &Waker) {
+/// Registers the waker of the root future, which also wakes the driver. It is used when a task
+/// panics, and by [`skip_next_wait`].
+pub(super) fn note_root(root: &Waker) {
     ROOT.with_borrow_mut(|slot| {
         if !slot.as_ref().is_some_and(|old| old.will_wake(root)) {
             *slot = Some(root.clone());
         }
     });
+}
+
+/// Makes the next poll of the driver return at once. Call this if a task is ready although no waker
+/// was called, as after a spawn.
+///
+/// Otherwise the driver asks the kernel to wait for no time, which arms a real timer. It then
+/// counts as asleep, so that the next wakeup takes two more system calls. Both are costly in a
+/// virtual machine.
+pub(crate) fn skip_next_wait() {
+    ROOT.with_borrow(|root| root.iter().for_each(Waker::wake_by_ref));
 }
 
 /// Whether a task of this thread has panicked since its runtime was built.

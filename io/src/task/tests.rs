@@ -99,3 +99,32 @@ fn a_panic_in_a_task_is_not_swallowed() {
         std::future::pending::<()>().await;
     });
 }
+
+/// A driver that counts as asleep is woken by a write to an eventfd.
+#[test]
+fn a_spawn_does_not_put_the_driver_to_sleep() {
+    const SPAWNS: u64 = 1000;
+    const COUNTERS: &str = "/proc/thread-self/io";
+
+    fn writes_of_thread() -> u64 {
+        let text = std::fs::read_to_string(COUNTERS).unwrap();
+        text.lines().find_map(|line| line.strip_prefix("syscw: ")?.parse().ok()).unwrap()
+    }
+
+    if m3_testing::outside::machine("I/O accounting", std::fs::metadata(COUNTERS)).is_none() {
+        return;
+    }
+
+    on_each(|_| async {
+        let before = writes_of_thread();
+        let parent = spawn_join(async {
+            for _ in 0..SPAWNS {
+                spawn_join(async {}).await;
+            }
+        });
+        parent.await;
+
+        let writes = writes_of_thread() - before;
+        assert!(writes < SPAWNS / 100, "{writes} writes");
+    });
+}
