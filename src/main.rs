@@ -1,6 +1,6 @@
 //! The binary: an allocator and the command line.
 
-use mimalloc::sys::{mi_option_allow_thp, mi_option_purge_delay};
+use mimalloc::sys::{mi_option_allow_thp, mi_option_purge_delay, mi_option_remap_threshold};
 use std::ffi::c_long;
 
 /// The node has many small buffers of many sizes; the general allocator fragments under them.
@@ -13,9 +13,13 @@ const PURGE_DELAY_MS: c_long = 100;
 /// Allows huge pages, and splits them to return free memory. By default the allocator returns only
 /// whole huge pages, so a node at its memory limit would gain little from evicting series.
 const SPLIT_HUGE_PAGES: c_long = 1;
+/// Keeps a large buffer that grows in the allocator's own memory. By default it moves to a new
+/// mapping, whose pages are all faulted in again: 4% of the CPU time of a bulk load.
+const NEVER_REMAP: c_long = 0;
 
 fn main() -> std::process::ExitCode {
     mimalloc::option_set(mi_option_purge_delay, PURGE_DELAY_MS);
+    mimalloc::option_set(mi_option_remap_threshold, NEVER_REMAP);
     // Configure huge pages only if the user has not turned them off with `MIMALLOC_ALLOW_THP=0`.
     if mimalloc::option_is_enabled(mi_option_allow_thp) {
         mimalloc::option_set(mi_option_allow_thp, SPLIT_HUGE_PAGES);
