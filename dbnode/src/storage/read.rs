@@ -16,6 +16,7 @@ use crate::request::{
     ReadSeries, SeriesDetails, SeriesRead,
 };
 use crate::trace::Trace;
+use foldhash::HashMap;
 use m3_io::{CoreId, boxed};
 use m3_metric::fetch::MetricStats;
 use m3_metric::labels::{METRIC_NAME, fields};
@@ -476,7 +477,7 @@ fn note_series(
 /// Counts series by metric name. Series of one metric mostly follow each other.
 #[derive(Default)]
 struct MetricCounts {
-    by_name: BTreeMap<String, MetricStats>,
+    by_name: HashMap<Vec<u8>, MetricStats>,
     last: (Vec<u8>, MetricStats),
 }
 
@@ -498,16 +499,22 @@ impl MetricCounts {
         if counts == MetricStats::default() {
             return;
         }
-        let Ok(name) = std::str::from_utf8(&self.last.0) else { return };
+
+        let name = &self.last.0;
         if let Some(all) = self.by_name.get_mut(name) {
             *all += counts;
         } else if self.by_name.len() < METRIC_NAMES_MAX {
-            self.by_name.insert(name.to_owned(), counts);
+            self.by_name.insert(name.clone(), counts);
         }
     }
 
+    /// The counts in the order of the names.
     fn finish(mut self) -> Vec<(String, MetricStats)> {
         self.add_last();
-        self.by_name.into_iter().collect()
+
+        let named = |(name, counts)| Some((String::from_utf8(name).ok()?, counts));
+        let mut all = Vec::from_iter(self.by_name.into_iter().filter_map(named));
+        all.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        all
     }
 }
