@@ -5,6 +5,7 @@ use crate::harness::{
     parse_exposition, program, until, varied_body, wait_until,
 };
 use crate::limits::start_with;
+use crate::stop::segments;
 use serde_json::json;
 use std::fs;
 use std::path::PathBuf;
@@ -71,6 +72,20 @@ pub fn write_until_flushed(node: &Node, days: &[i64], count: f64) -> u64 {
     rounds as u64 * ROUND_SAMPLES
 }
 
+/// Writes noise until all earlier samples are only in block files: memory does not have them, and a
+/// restart does not replay them. No number of flushes ensures that, because a core releases its log
+/// only after every core has flushed and the logs of earlier runs are deleted.
+pub fn write_until_only_in_files(node: &Node) {
+    // The samples of a flush stay in memory until the next one.
+    for _ in 0..2 {
+        let earlier = segments(node.dir());
+        wait_until("the log is released", || {
+            write_until_flushed(node, &[0], 1.0);
+            !earlier.iter().any(|segment| segment.exists())
+        });
+    }
+}
+
 /// Writes requests of `batch` samples, a millisecond apart, until the node has made `flushes`.
 pub fn fill_one_series(node: &Node, name: &str, first_ms: i64, batch: usize, flushes: f64) {
     let mut client = node.client();
@@ -100,6 +115,16 @@ fn files(node: &Node) -> Vec<PathBuf> {
     files.retain(|path| path.extension().is_some_and(|extension| extension != "unfinished"));
     files.sort();
     files
+}
+
+/// The files of the implicit namespace whose block ends before `before_ms`.
+pub fn files_before(node: &Node, before_ms: i64) -> Vec<PathBuf> {
+    let is_old = |path: &PathBuf| {
+        let name = path.file_name().unwrap().to_str().unwrap();
+        let last_ns = name.split('_').nth(1).map(|ns| ns.parse::<i64>().unwrap());
+        last_ns.is_some_and(|last_ns| last_ns / 1_000_000 < before_ms)
+    };
+    files(node).into_iter().filter(is_old).collect()
 }
 
 pub fn oldest_file(node: &Node) -> PathBuf {
@@ -254,13 +279,8 @@ fn a_shorter_retention_frees_the_disk_at_once() {
     client.send("PUT", NAMESPACE, &json, shorter.as_bytes()).expect(200);
     assert_eq!([0, 3, 10].map(|days| count(&mut client, days).0), [sent, sent, 0]);
 
-    let oldest_ns = (now_ms() - 6 * DAY_MS) * 1_000_000;
     wait_until("the files of expired blocks are removed", || {
-        let last_ns = |path: &PathBuf| -> i64 {
-            let name = path.file_name().unwrap().to_str().unwrap();
-            name.split('_').nth(1).map_or(i64::MAX, |ns| ns.parse().unwrap())
-        };
-        files(&node).iter().all(|path| last_ns(path) > oldest_ns)
+        files_before(&node, now_ms() - 6 * DAY_MS).is_empty()
     });
 }
 

@@ -1,7 +1,9 @@
 //! Data that a retention, a deleted namespace or a wrong clock hides comes back when the cause is
 //! gone; what is deleted for good does not.
 
-use crate::blocks::{FLUSH, flushing, write_until_flushed};
+use crate::blocks::{
+    FLUSH, files_before, flushing, write_until_flushed, write_until_only_in_files,
+};
 use crate::harness::{
     Client, DAY_MS, HOUR_MS, NAMESPACE, Node, escape, now_ms, numbered_body, program, wait_until,
 };
@@ -229,17 +231,9 @@ fn hidden_files_are_freed_after_the_grace_period() {
     let mut node = Node::start(&[&args[..], &FLUSH].concat());
     create(&mut node.client(), "default", 30, None);
     write_until_flushed(&node, &[0, 10], 8.0);
-
-    // After further flushes and a restart, the old samples are only in files.
-    write_until_flushed(&node, &[0], 4.0);
+    write_until_only_in_files(&node);
     node.terminate();
-
-    let old_ms = now_ms() - 5 * DAY_MS;
-    let is_old = |path: &PathBuf| {
-        let name = path.file_name().unwrap().to_str().unwrap();
-        name.split('_').nth(1).unwrap().parse::<i64>().unwrap() / 1_000_000 <= old_ms
-    };
-    let old_files = |node: &Node| block_files(node).into_iter().filter(is_old);
+    let old_files = |node: &Node| files_before(node, now_ms() - 5 * DAY_MS).into_iter();
 
     // A compaction can shrink the total by any factor, but keeps all samples of the largest file.
     let sizes = old_files(&node).map(|path| fs::metadata(path).unwrap().len());

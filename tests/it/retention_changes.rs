@@ -1,7 +1,7 @@
 //! Changes of retention, by whichever way: the dry run predicts them, and they are a problem for as
 //! long as they can be undone.
 
-use crate::blocks::{flushing, write_until_flushed};
+use crate::blocks::{files_before, flushing, write_until_flushed, write_until_only_in_files};
 use crate::cluster::machines::{TestCluster, prepare};
 use crate::harness::{
     Client, DAY_MS, HOUR_MS, NAMESPACE, Node, Random, TempDir, assert_contains, now_ms,
@@ -416,16 +416,19 @@ fn windows_stay_visible_after_their_rule_is_extended_or_removed() {
 
     write(&mut node.client(), "load", [3]);
     node.client().remote_write(&numbered_body("load", 4, &[(now_ms(), 1.0)])).expect(200);
-    write_until_flushed(&node, &[0], 4.0);
+    write_until_only_in_files(&node);
     let raw = "/api/v1/query?query=sum(count_over_time(load[20d]))";
     let raw_count = |node: &Node| {
         let headers = [("M3-Metrics-Type", "unaggregated")];
         let response = node.client().send("GET", raw, &headers, b"").expect(200).json();
         response["data"]["result"][0]["value"][1].clone()
     };
+
+    // The node stops reading a file before it removes it. A kill in between would bring it back.
     wait_until("the old raw samples are freed", || {
-        dry_run(&node, &json!([]))["total"]["restoredBytes"] == 0
+        files_before(&node, now_ms() - 2 * DAY_MS).is_empty()
     });
+    assert_eq!(dry_run(&node, &json!([]))["total"]["restoredBytes"], 0);
 
     for rules in [rule("30d"), json!([])] {
         restart(&mut node, &config(rules), &[]);

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The files of the commit log, in order.
-fn segments(node_dir: &TempDir) -> Vec<PathBuf> {
+pub fn segments(node_dir: &TempDir) -> Vec<PathBuf> {
     let dir = node_dir.path().join("data/commitlog");
     let paths = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let is_segment = |path: &PathBuf| {
