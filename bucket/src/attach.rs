@@ -17,7 +17,7 @@ use m3_shard::ShardMap;
 use m3_shard::block::{
     self, BlockError, BlockName, Descriptor, ObjectId, ObjectRef, Stub, Volume, stub,
 };
-use m3_shard::tombstones::{self, FileNumber, Tombstone};
+use m3_shard::tombstones::{self, Deletion, FileNumber, Tombstone};
 use m3_shard::volumes::{BLOCKS_DIR, NAMESPACE_FILE};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -156,12 +156,17 @@ impl Namespace<'_> {
     async fn put_in_order(
         &self,
         stubs: Vec<(ObjectRef, BlockName)>,
-        mut deletions: Vec<Tombstone>,
+        claimed: Vec<Tombstone>,
         attached: &mut Attached,
     ) -> Result<(Vec<(ObjectRef, BlockName)>, Vec<Tombstone>), BucketError> {
         // Keep only real deletions. A tombstone without a time only hides shards that have moved
         // away from one node.
-        deletions.retain(|one| one.stamp_ms != 0);
+        let deletions = Vec::from_iter(claimed.iter().filter_map(|one| Deletion::of(self.id, one)));
+
+        // A replica forgets a deletion that a later one includes, and its objects then name only
+        // the later one. The claim of a node that was away may still have the earlier deletion,
+        // which would seem unapplied and hide the samples that were written after both.
+        let deletions = tombstones::with_deletions(&[], 1, &deletions, i64::MIN);
 
         let distinct: BTreeMap<ObjectRef, BlockName> = btree::map(stubs);
         let describe = async |(object, name): (ObjectRef, BlockName)| {

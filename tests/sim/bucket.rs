@@ -70,6 +70,13 @@ fn a_recovery_puts_a_rewrite_after_an_object_that_a_wrong_clock_has_dated() {
     run_bucket(2371).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
+/// A removed node still claims a deletion that the others have replaced by a later one.
+#[test]
+#[ignore = "system"]
+fn a_recovery_keeps_the_samples_that_were_written_after_a_repeated_deletion() {
+    run_bucket(2227).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 #[test]
 #[ignore = "system"]
 fn an_object_of_fewer_cores_is_rewritten_for_all_shards_after_moves() {
