@@ -25,6 +25,12 @@ fn alerts_and_recorded_series_continue_over_20_kills_while_etcd_is_down() {
 
 #[test]
 #[ignore = "system"]
+fn rules_do_not_wait_for_senders_after_the_nodes_have_restarted_one_by_one() {
+    run_rules(36).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+#[test]
+#[ignore = "system"]
 fn a_leader_that_was_cut_off_continues_the_alerts_of_its_successor() {
     play(RulerScenario::LeaderReturns);
 }

@@ -49,6 +49,8 @@ pub(crate) struct Outages {
     /// The outage from which senders may still have a backlog.
     awaited: Cell<Option<Outage>>,
     awaited_since_ms: Cell<i64>,
+    /// Whether the downtime before this start is the only outage so far.
+    has_only_restarted: Cell<bool>,
     peers: Cell<PeersBacklog>,
 }
 
@@ -66,6 +68,7 @@ impl Outages {
             interrupted_ms: Cell::new(0),
             awaited: Cell::new(None),
             awaited_since_ms: Cell::new(0),
+            has_only_restarted: Cell::new(false),
             peers: Cell::default(),
         }
     }
@@ -82,6 +85,7 @@ impl Outages {
         let has_groups = !assignment.groups.is_empty();
         if !self.is_watching.replace(has_groups) {
             self.served_ms.set(assignment.downtime_ms.map(|ms| -ms));
+            self.has_only_restarted.set(assignment.downtime_ms.is_some());
             self.lacks_quorum.set(true);
             self.start_ms.set(self.read_start_ms());
         }
@@ -108,6 +112,17 @@ impl Outages {
             return;
         }
 
+        self.detect_outage();
+
+        // If a peer has served while this node was down, the senders have no backlog. That stays
+        // true when the peer stops, as it does next in a rolling restart. After any other outage,
+        // the peer's report may be from before the outage, and so does not end the wait for good.
+        if self.has_only_restarted.get() && self.peers.get() == PeersBacklog::Absent {
+            self.awaited.take();
+        }
+    }
+
+    fn detect_outage(&self) {
         let now_ms = self.now_ms();
         if self.node.cluster_time().is_in_doubt() {
             self.note_interruption();
@@ -149,7 +164,9 @@ impl Outages {
             let both_ms = earlier.map_or(0, |one| now_ms - one.end_ms + one.length_ms);
             let length_ms = own_ms.max(both_ms);
             awaited = Some(Outage { length_ms, end_ms: now_ms, has_scraped: self.is_cluster() });
-            self.resumed_ms.set(now_ms);
+            if self.resumed_ms.replace(now_ms) > 0 {
+                self.has_only_restarted.set(false);
+            }
         }
         self.awaited.set(awaited.filter(|outage| self.may_have_backlog(*outage, now_ms)));
     }
@@ -174,7 +191,7 @@ impl Outages {
     }
 
     /// Whether this node still expects samples that clients have buffered during its last outage,
-    /// regardless of what its peers report.
+    /// regardless of what its peers report now.
     pub(crate) fn is_recovering(&self) -> bool {
         self.observe();
         self.awaited.get().is_some()
