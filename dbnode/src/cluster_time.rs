@@ -65,6 +65,12 @@ impl PeerClocks {
         self.0.push((node, reading));
     }
 
+    /// Drops the readings of the nodes that have left the cluster. No heartbeat would renew them,
+    /// so a jump of this node's clock would stay in doubt until they expire.
+    pub fn retain(&mut self, is_member: impl Fn(&str) -> bool) {
+        self.0.retain(|(node, _)| is_member(node));
+    }
+
     /// The cluster's time, which is the median of the nodes' clocks, at the moment when this node's
     /// wall clock shows `own_ns`.
     #[must_use]

@@ -247,6 +247,10 @@ impl DbNode {
         self.state.peer_clocks.borrow_mut().set(node, reading);
     }
 
+    pub fn retain_peer_clocks(&self, is_member: impl Fn(&str) -> bool) {
+        self.state.peer_clocks.borrow_mut().retain(is_member);
+    }
+
     /// Sets the warning that every read returns while the node has lost samples that no replica
     /// could restore. `None` removes the warning.
     pub fn set_loss_warning(&self, warning: Option<String>) {

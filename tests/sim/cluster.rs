@@ -87,6 +87,12 @@ fn a_replica_of_an_idle_cluster_catches_up_with_a_missed_write() {
 
 #[test]
 #[ignore = "system"]
+fn rules_continue_when_the_clock_jumps_after_the_other_nodes_have_left() {
+    run(2285).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+#[test]
+#[ignore = "system"]
 fn a_tenant_reaches_its_limit_while_shards_move_and_nodes_end() {
     let report_of = |seed| run(seed).unwrap_or_else(|failure| panic!("{failure}"));
     let mut reports = (1..300).step_by(12).map(report_of);

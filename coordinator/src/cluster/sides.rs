@@ -42,6 +42,9 @@ impl Cluster {
 
     /// Uses other placements from now on; `None` for one that does not exist.
     pub fn set_topologies(&self, storage: Option<Topology>, tier: Option<Topology>) {
+        let members = || storage.iter().chain(&tier).flat_map(Topology::instances);
+        self.node.retain_peer_clocks(|node| members().any(|id| **id == *node));
+
         let (own, other) = match self.side {
             Side::Storage => (storage, tier),
             Side::Tier => (tier, storage),
