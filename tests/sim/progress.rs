@@ -121,3 +121,10 @@ fn nodes_whose_log_is_not_read_go_on_serving() {
 fn nodes_take_more_series_than_their_memory_holds_and_recover() {
     play(ProgressScenario::SeriesBurst);
 }
+
+/// The node has 12 MiB free, and too few series for an eviction to free more.
+#[test]
+#[ignore = "system"]
+fn a_replica_with_little_free_memory_catches_up() {
+    run_progress(1044).unwrap_or_else(|failure| panic!("{failure}"));
+}

@@ -16,7 +16,7 @@ use crate::rpc::{GetChecksums, JournalEntry, ListBlocks, PullSeries, Recipient};
 use m3_cluster::topology::WriteLevel;
 use m3_dbnode::replica::{DigestRange, Period, ShardDigests};
 use m3_dbnode::request::{Destination, Origin, WriteJob};
-use m3_io::budget::MemoryReservation;
+use m3_io::budget::{MemoryReservation, Share};
 use m3_io::time::Monotonic;
 use m3_io::{CoreId, Epoch, spawn_join, time};
 use m3_metric::{NamespaceId, ShardSet, Span, WriteBatch};
@@ -26,7 +26,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The memory that the samples of one slice take, if this core lacks all of them.
-const SLICE_BYTES: u64 = 8 << 20;
+const SLICE_BYTES_MAX: u64 = 8 << 20;
+/// The size to which slices shrink while little memory is free.
+const SLICE_BYTES_MIN: u64 = 1 << 20;
 /// The most slices into which one shard of one block is divided.
 const SLICES_MAX: u64 = 4095;
 /// Samples younger than this may still be on their way to some replicas, so replicas are expected
@@ -159,9 +161,11 @@ impl Replica {
         differing: &ShardDigests,
     ) -> Result<u64, ReplicaError> {
         let with_hidden = blocks == Blocks::All;
+        let slice_bytes = self.slice_bytes();
         let mut series = 0;
-        for shards in slices(differing, from.shards.of()) {
+        for shards in slices(differing, from.shards.of(), slice_bytes) {
             let _one = self.transfer.acquire(1).await;
+            let _reserved = self.reserve(slice_bytes)?;
             let here =
                 DigestRange { period, shards: Arc::new(shards), part: from.part, with_hidden };
             series += self.pull_slice(from, &here).await?;
@@ -169,8 +173,22 @@ impl Replica {
         Ok(series)
     }
 
+    /// A size for slices that leaves as much memory for reads as it takes. A pull reads this core's
+    /// samples while it holds its reservation. If no memory were left for that, it would fail at
+    /// each attempt, and so would all queries meanwhile.
+    fn slice_bytes(&self) -> u64 {
+        let memory = &self.cluster.shared.storage.memory;
+        let fits =
+            |bytes| memory.has_room_after_flushes(2 * bytes + memory.share(Share::WriteRoom));
+
+        let mut bytes = SLICE_BYTES_MAX;
+        while bytes > SLICE_BYTES_MIN && !fits(bytes) {
+            bytes /= 2;
+        }
+        bytes
+    }
+
     async fn pull_slice(&self, from: &PeerCore, here: &DigestRange) -> Result<u64, ReplicaError> {
-        let _reserved = self.reserve(SLICE_BYTES)?;
         let begun = time::now();
         let digests = self.node.digests.series_digests(here).await?;
         self.stats.borrow_mut().digest_bytes += size_of_val(&*digests) as u64;
@@ -272,25 +290,25 @@ impl Replica {
 }
 
 /// Divides the shards in `sums`, out of `count` shards in all, into slices of about
-/// [`SLICE_BYTES`]. Small shards share a slice. A large shard is split by series hash, as if the
+/// `slice_bytes`. Small shards share a slice. A large shard is split by series hash, as if the
 /// placement had a multiple of `count` shards.
-fn slices(sums: &ShardDigests, count: u32) -> impl Iterator<Item = ShardSet> {
+fn slices(sums: &ShardDigests, count: u32, slice_bytes: u64) -> impl Iterator<Item = ShardSet> {
     let mut shared = Vec::<ShardSet>::new();
     let mut room = 0;
-    for (shard, sum) in sums.iter().filter(|(_, sum)| sum.bytes <= SLICE_BYTES) {
+    for (shard, sum) in sums.iter().filter(|(_, sum)| sum.bytes <= slice_bytes) {
         if sum.bytes >= room {
             shared.push(ShardSet::new(count));
-            room = SLICE_BYTES;
+            room = slice_bytes;
         }
         room -= sum.bytes;
         shared.last_mut().expect("the first shard finds no room").insert(*shard);
     }
 
-    let large = sums.iter().filter(|(_, sum)| sum.bytes > SLICE_BYTES);
+    let large = sums.iter().filter(move |(_, sum)| sum.bytes > slice_bytes);
     shared.into_iter().chain(large.flat_map(move |(shard, sum)| {
         // Use an odd number. An even number could split by the same hash bits that assign series to
         // cores, and most slices would be empty on this core.
-        let cuts = (sum.bytes.div_ceil(SLICE_BYTES) | 1).min(SLICES_MAX) as u32;
+        let cuts = (sum.bytes.div_ceil(slice_bytes) | 1).min(SLICES_MAX) as u32;
         let cuts = cuts.min(u32::MAX / count);
         (0..cuts).map(move |cut| {
             let mut slice = ShardSet::new(count * cuts);
@@ -311,14 +329,15 @@ mod tests {
         let mut random = Random::new("each_series_is_in_one_slice");
         for _ in 0..50 {
             let count = 1 + random.below(70_u32);
+            let slice_bytes = random.of(&[SLICE_BYTES_MIN, SLICE_BYTES_MAX]);
             let sum = |shard| {
-                let most = random.of(&[100, SLICE_BYTES, 9 * SLICE_BYTES]);
+                let most = random.of(&[100, slice_bytes, 9 * slice_bytes]);
                 (shard, SampleDigest { bytes: random.below(most), ..SampleDigest::default() })
             };
             let sums: ShardDigests = (0..count).step_by(2).map(sum).collect();
-            let slices: Vec<_> = slices(&sums, count).collect();
+            let slices: Vec<_> = slices(&sums, count, slice_bytes).collect();
             let bytes: u64 = sums.iter().map(|(_, sum)| sum.bytes).sum();
-            assert!(slices.len() as u64 >= bytes.div_ceil(SLICE_BYTES));
+            assert!(slices.len() as u64 >= bytes.div_ceil(slice_bytes));
 
             for hash in (0..200).map(|_| random.below(u32::MAX)) {
                 let found = slices.iter().filter(|slice| slice.contains_hash(hash)).count();
