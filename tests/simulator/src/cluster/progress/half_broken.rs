@@ -208,12 +208,26 @@ pub(super) async fn cannot_reach_alertmanager(load: &Load) {
     within(10 * SECOND, "the node does not lead again", async || is_named(false).await).await;
 }
 
+/// Like [`choose`], among the nodes that have forwarded samples. In a cluster with few shards, a
+/// node may have none to forward, and then does not notice that it cannot reach the target.
+async fn choose_sender(load: &Load) -> (Rc<Machine>, Vec<Rc<Machine>>) {
+    let mut healthy = load.sim.shuffled();
+    for at in 0..healthy.len() {
+        if metric(&healthy[at], "m3ring_forwarding_samples_total").await > 0 {
+            let broken = healthy.remove(at);
+            load.sim.log_fault(Event::HalfBrokenNode, &broken);
+            return (broken, healthy);
+        }
+    }
+    panic!("no node has forwarded a sample");
+}
+
 pub(super) async fn cannot_reach_target(load: &Load) {
     let sim = &load.sim;
-    let (broken, healthy) = choose(load);
     let target = sim.plan.site.expect("the script has a site");
     let is_forwarded = async || site::check_forwarded(sim).await;
     until("forwarding does not begin", is_forwarded).await;
+    let (broken, healthy) = choose_sender(load).await;
 
     if sim.chance(500) {
         sim.world.refuse(broken.id, target);
