@@ -188,10 +188,12 @@ async fn repeat_failed(sim: &Simulation, node: &Machine) -> Result<(), String> {
     if left == 0 { Ok(()) } else { Err(format!("{left} requests still fail")) }
 }
 
-/// The `found` samples that may have existed only on a disk that is lost, and are alone in their
-/// windows. Such a window keeps its value until the client repeats the failed request.
+/// The `found` samples of failed requests that may be lost with a disk, or in a power failure
+/// before they were synced, and that are alone in their windows. Such a window keeps its value
+/// until the client repeats the request.
 fn possibly_lost(sim: &Simulation, found: &Values) -> Values {
-    if sim.machines.iter().all(|node| node.disks_lost.get() == 0) {
+    let has_lost_disk = sim.machines.iter().any(|node| node.disks_lost.get() > 0);
+    if !has_lost_disk && sim.report.borrow().count(Event::PowerCut) == 0 {
         return Values::new();
     }
     let unacknowledged = sim.inputs.unacknowledged.borrow();
