@@ -11,9 +11,12 @@ use super::readers::{Level, list};
 use super::retention::add_namespace;
 use super::retention::model::HOUR_MS;
 use super::{EPOCH_MS, Event, Simulation, admin, now_ms, seconds, site, until, within};
+use m3_formats::{DecodeLimits, otlp};
 use m3_io::{spawn_join, time};
+use m3_metric::deltas::export_of;
+use m3_metric::{Timestamp, WriteBatch};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -43,6 +46,8 @@ struct Point {
 struct Run<'a> {
     sim: &'a Rc<Simulation>,
     sent: Vec<Point>,
+    /// The hashes by which the nodes tell the sent exports apart.
+    hashes: BTreeSet<i64>,
 }
 
 pub(super) fn retention_rules() -> Value {
@@ -51,7 +56,7 @@ pub(super) fn retention_rules() -> Value {
 }
 
 pub(super) async fn play(sim: &Rc<Simulation>) {
-    let mut run = Run { sim, sent: Vec::new() };
+    let mut run = Run { sim, sent: Vec::new(), hashes: BTreeSet::new() };
     admin::create(sim).await;
     let attributes = json!({ "resolutionDuration": "1h", "downsampleOptions": { "all": false } });
     let aggregation = json!({ "aggregated": true, "attributes": attributes });
@@ -136,6 +141,15 @@ fn request_of(number: usize, points: &[Point]) -> String {
     json!({ "resourceMetrics": [{ "scopeMetrics": [scope] }] }).to_string()
 }
 
+/// The hash that a node gives the deltas of an export; `None` if it has no deltas.
+fn hash_of(body: &str) -> Option<i64> {
+    let options = otlp::Options::default();
+    let mut batch = WriteBatch::default();
+    otlp::decode_json(body.as_bytes(), &options, Timestamp(0), DecodeLimits::default(), &mut batch)
+        .expect("the export is valid");
+    batch.samples.as_slice().iter().map(|one| export_of(one.timestamp)).find(|hash| *hash != 0)
+}
+
 /// Queries the increase of each series, from `hours` before the start of the run until an hour
 /// after that start.
 async fn increases(node: &Machine, hours: i64) -> Result<Totals, String> {
@@ -160,6 +174,13 @@ impl Run<'_> {
             Point { series, time_ms, count: 1 + sim.below(1000) }
         }));
         let body = request_of(self.sent.len(), &points);
+
+        // One of a million pairs of exports has the same hash, and a node then takes the second for
+        // a retry (decision 0073). That would happen in about one of 2,000 runs.
+        if hash_of(&body).is_some_and(|hash| !self.hashes.insert(hash)) {
+            return Box::pin(self.write(ages_minutes)).await;
+        }
+
         self.send(&body).await;
         self.sent.extend(points);
         body
