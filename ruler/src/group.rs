@@ -464,7 +464,7 @@ impl GroupState {
     /// or waiting, so that the alerts do not expire in Alertmanager.
     pub async fn resend(&self, now_ms: i64, backend: &impl Backend) {
         let group = self.definition();
-        notify(backend, self.failing.borrow_mut().take_due(Status::Firing, &group, "", now_ms));
+        notify(backend, due_failures(&mut self.failing.borrow_mut(), &group, now_ms));
 
         // A running evaluation sends a rule's alerts itself once it has written their samples. They
         // are sent from here only if that write has taken a whole interval.
@@ -623,13 +623,25 @@ impl GroupState {
 
         let mut failing = self.failing.borrow_mut();
         failing.advance(instance.into_iter().collect(), 0, 0, time_ms, |_| Doubt::None);
-        for status in [Status::Firing, Status::Resolved] {
-            notify(backend, failing.take_due(status, &group, "", time_ms));
-        }
+        notify(backend, due_failures(&mut failing, &group, time_ms));
+        notify(backend, failing.take_due(Status::Resolved, &group, "", time_ms));
         // The resolution is sent only once. Another node that is still cut off from the cluster may
         // be firing the same alert, and each repetition would resolve it again.
         failing.resolved.clear();
     }
+}
+
+/// The notifications that are due for [`FAILING_ALERT`] while it fires.
+///
+/// A node that may have been replaced sends other alerts only if Alertmanager already has them.
+/// This alert is about the node's own failures, which no other node's evaluation can contradict. It
+/// must arrive even if the first attempt to send it has failed.
+fn due_failures(failing: &mut Alerts, group: &Definition, now_ms: i64) -> Vec<Notification> {
+    let mut due = failing.take_due(Status::Firing, group, "", now_ms);
+    for notification in &mut due {
+        notification.next_turn_ms = notification.ends_at_ms;
+    }
+    due
 }
 
 fn notify(backend: &impl Backend, notifications: Vec<Notification>) {

@@ -49,6 +49,12 @@ fn the_last_node_keeps_the_alerts_of_dead_leaders_firing() {
 
 #[test]
 #[ignore = "system"]
+fn the_last_node_reports_failing_rules_although_its_first_request_to_alertmanager_fails() {
+    run_rules(697).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+#[test]
+#[ignore = "system"]
 fn rules_continue_after_a_restart_of_all_nodes_and_do_so_alike_in_each_run() {
     assert_eq!(play(RulerScenario::ClusterRestarts), play(RulerScenario::ClusterRestarts));
 }
