@@ -26,6 +26,8 @@ use crate::group::{Backend, RuleError};
 
 /// The most evaluation times at which a rule is run again in one pass of the search for its alerts.
 const RERUNS_MAX: usize = 8;
+/// How often the stored alerts are read, if they keep changing meanwhile.
+const READS_MAX: usize = 3;
 
 /// An alert that was active when it was last written.
 #[derive(Clone, Copy)]
@@ -88,21 +90,49 @@ impl<B: Backend> Restorer<'_, B> {
         Ok(rules.values().flatten().filter_map(|rule| rule.state.borrow().newest_ms).max())
     }
 
+    /// Reads the active alerts with these names.
+    ///
+    /// That takes several queries, between which the previous leader may still write. Their results
+    /// could then join the state of an alert that has ended with the fact that a new one is active.
+    /// So they are repeated if the time of any alert's last sample has changed.
     async fn read_alerts(&self, names: &[&str]) -> Result<Vec<(Labels, Stored)>, RuleError> {
         let matchers = self.select(ALERT_NAME, names);
-        let last = self.read_times("ts_of_last_over_time", ALERTS_FOR_STATE, &matchers).await?;
+        let read_last = || self.read_times("ts_of_last_over_time", ALERTS_FOR_STATE, &matchers);
+        let mut last = read_last().await?;
         if last.is_empty() {
             return Ok(Vec::new());
         }
-        let active = self.read_times("last_over_time", ALERTS_FOR_STATE, &matchers).await?;
-        let states = self.read_times("ts_of_last_over_time", ALERTS, &matchers).await?;
+
+        let bytes_before = self.memory.borrow().bytes();
+        let mut found = Vec::new();
+        for _ in 0..READS_MAX {
+            self.memory.borrow_mut().set(bytes_before);
+            found = self.read_states(&matchers, &last).await?;
+
+            let before = std::mem::replace(&mut last, read_last().await?);
+            if before == last {
+                break;
+            }
+        }
+        Ok(found)
+    }
+
+    /// Reads the state of the alerts whose last samples have the times in `last`, and leaves out
+    /// those that have ended.
+    async fn read_states(
+        &self,
+        matchers: &str,
+        last: &BTreeMap<Labels, i64>,
+    ) -> Result<Vec<(Labels, Stored)>, RuleError> {
+        let active = self.read_times("last_over_time", ALERTS_FOR_STATE, matchers).await?;
+        let states = self.read_times("ts_of_last_over_time", ALERTS, matchers).await?;
 
         let mut by_check: BTreeMap<i64, StoredAlerts> = BTreeMap::new();
-        for (labels, sample_ms) in last {
+        for (labels, &sample_ms) in last {
             self.backend.pause().await;
-            let Some(&active_ms) = active.get(&labels) else { continue };
+            let Some(&active_ms) = active.get(labels) else { continue };
             let last_ms =
-                |is_firing| states.get(&without_name(&state_series(&labels, is_firing))).copied();
+                |is_firing| states.get(&without_name(&state_series(labels, is_firing))).copied();
             // A write may be stored in part, so `ALERTS` and `ALERTS_FOR_STATE` need not end at the
             // same evaluation.
             let since_ms = sample_ms.min(active_ms - self.group.offset_ms);
@@ -111,7 +141,7 @@ impl<B: Backend> Restorer<'_, B> {
 
             let alerts = by_check.entry(self.visible_until(sample_ms, self.time_ms)).or_default();
             alerts.insert(
-                labels,
+                labels.clone(),
                 Stored { sample_ms, active_ms: self.exact_turn(active_ms), is_firing, pending_ms },
             );
         }

@@ -361,6 +361,26 @@ fn an_alert_that_fires_during_the_takeover_is_restored_as_firing() {
 }
 
 #[test]
+fn an_alert_that_begins_again_during_the_takeover_does_not_fire_early() {
+    let keys = "rules: [{alert: A, expr: x > 0, for: 2m}]";
+    for queries in 1..=4 {
+        let world = World::new(&["x 1 1 1 0 1 1"]);
+        let old = group(keys);
+        assert_eq!(world.run(&old, 0..4), "2+A 3-A");
+        world.calls.take();
+
+        let new = group(keys);
+        let begin_again = || {
+            if world.calls.borrow().len() == queries {
+                world.run(&old, 4..5);
+            }
+        };
+        assert!(interrupt(new.restore(at(&new, 5), &world), 100, begin_again));
+        assert_eq!(states(&new), [AlertState::Pending], "written during query {queries}");
+    }
+}
+
+#[test]
 fn state_that_stays_unreadable_is_reported() {
     let world = World::default();
     let group = group("rules: [{alert: A, expr: x}]");
