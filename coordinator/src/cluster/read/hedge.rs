@@ -7,6 +7,9 @@
 //! These new parts are the *substitutes*. The late parts or the substitutes are used, whichever set
 //! finishes first.
 //!
+//! With few shards, or in a read of one part, several nodes may have finished nothing, and the read
+//! may need one of them. They are then probed at once, to find out which is the slow one.
+//!
 //! A node may also stall after it has finished a part, so the nodes are probed periodically while a
 //! read lasts. A primary that responds to probes may still be waiting for its disk or the bucket.
 //! It is replaced when its part is *very* late.
@@ -35,6 +38,8 @@ const LATE_FACTOR: u32 = 3;
 const VERY_LATE_FACTOR: u32 = 10;
 /// The time between two probes of a node, and the time that it has to respond.
 const PROBE_EVERY: Duration = Duration::from_millis(150);
+/// A node is slower than another only if it responds to a probe at least this much later.
+const PROBE_LAG_MIN: Duration = Duration::from_millis(20);
 
 /// Nodes by their ids.
 pub(crate) type Nodes = BTreeSet<Arc<str>>;
@@ -161,12 +166,14 @@ impl Hedges {
         let known = read.is_small().then(|| self.patience(Duration::ZERO));
         let mut patience = known.unwrap_or(patience_max).min(patience_max);
         let mut was_late = false;
+        let mut undecided = Nodes::new();
 
         while flight.is_open() {
             let late = flight.open_parts();
             let is_late = time::sleep_until(begun.plus(patience));
+            let stalled = self.stalled(read, &late, std::mem::take(&mut undecided));
 
-            let slow = match race(flight.next(), race(is_late, self.stalled(read, &late))).await {
+            let slow = match race(flight.next(), race(is_late, stalled)).await {
                 Either::Left(finished) => {
                     finished?;
                     patience = self.patience(time::now().since(begun)).min(patience_max);
@@ -186,7 +193,8 @@ impl Hedges {
                 Either::Right(Either::Left(())) => {
                     patience = patience.saturating_mul(VERY_LATE_FACTOR).min(patience_max);
                     was_late = true;
-                    flight.silent_nodes()
+                    undecided = flight.silent_nodes();
+                    undecided.clone()
                 }
             };
 
@@ -202,18 +210,22 @@ impl Hedges {
     }
 
     /// Probes the nodes of `parts` periodically, until some do not respond in time. Returns those
-    /// nodes.
-    async fn stalled(&self, read: &impl Hedged, parts: &[ReadPart]) -> Nodes {
+    /// nodes. It first compares the `undecided` nodes, which could not all be replaced.
+    async fn stalled(&self, read: &impl Hedged, parts: &[ReadPart], undecided: Nodes) -> Nodes {
+        if undecided.len() > 1 && !self.budget.is_spent() {
+            let slower = time::timeout(PROBE_EVERY, slower_of(read, undecided)).await;
+            if let Some(slower) = slower.ok().filter(|slower| !slower.is_empty()) {
+                return slower;
+            }
+        }
+
         loop {
             time::sleep(PROBE_EVERY).await;
             if self.budget.is_spent() {
                 continue;
             }
 
-            let mut probes = Flight::new(part_per_node(nodes_of(parts)), |part| async move {
-                read.probe(&part.primary).await;
-                Ok(())
-            });
+            let mut probes = probe_all(read, nodes_of(parts));
             if let Either::Right(()) = race(probes.finish(), time::sleep(PROBE_EVERY)).await {
                 return probes.silent_nodes();
             }
@@ -239,6 +251,24 @@ impl Hedges {
         }
         self.counts.set(counts);
     }
+}
+
+fn probe_all(read: &impl Hedged, nodes: Nodes) -> Flight<'_, ()> {
+    Flight::new(part_per_node(nodes), |part| async move {
+        read.probe(&part.primary).await;
+        Ok(())
+    })
+}
+
+/// Probes `nodes`, and returns those that respond much later than the first.
+async fn slower_of(read: &impl Hedged, nodes: Nodes) -> Nodes {
+    let begun = time::now();
+    let mut probes = probe_all(read, nodes);
+    let _ = probes.next().await;
+
+    let lag_max = time::now().since(begun).saturating_mul(LATE_FACTOR).max(PROBE_LAG_MIN);
+    let _ = time::timeout(lag_max, probes.finish()).await;
+    probes.silent_nodes()
 }
 
 /// The parts of a read that were started together. Dropping the flight cancels them.

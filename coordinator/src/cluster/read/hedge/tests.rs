@@ -1,10 +1,12 @@
-//! Three pairs of three nodes, each of which responds, stalls or fails as a test says.
+//! Pairs of three nodes, each of which responds, stalls or fails as a test says, on the simulated
+//! clock.
+#![cfg(debug_assertions)]
 
 use super::*;
-use m3_io::driver::Driver;
-use m3_io::runtime::run_here;
-use m3_io::{Gate, Semaphore};
+use m3_io::sim::World;
+use m3_io::{Gate, Semaphore, spawn_join};
 use std::cell::RefCell;
+use std::rc::Rc;
 
 const NEVER: Duration = Duration::from_secs(3600);
 
@@ -20,6 +22,8 @@ enum Does {
     Stall,
     /// Stalls, and its primary responds to no probe either.
     Freeze,
+    /// Stalls, and its primary responds to probes just in time.
+    Lag,
     /// Stalls with the only slot of a link.
     Hold,
     /// Succeeds once it has that slot.
@@ -29,6 +33,7 @@ enum Does {
 struct Script {
     /// What the pairs ab, bc and ca do, and the substitute xy.
     pairs: [Does; 4],
+    is_small: bool,
     heavy_until: time::Monotonic,
     hedged: Gate,
     slot: Semaphore,
@@ -64,18 +69,25 @@ impl Hedged for Script {
                 std::future::pending::<()>().await;
             }
             Does::Queue => drop(self.slot.acquire(1).await),
-            Does::Stall | Does::Freeze => std::future::pending().await,
+            Does::Stall | Does::Freeze | Does::Lag => std::future::pending().await,
         }
         Ok(part.primary)
     }
 
     async fn probe(&self, node: &Arc<str>) {
-        if matches!(self.pairs["abc".find(&**node).unwrap()], Does::Freeze) {
-            std::future::pending::<()>().await;
+        match self.pairs["abc".find(&**node).unwrap()] {
+            Does::Freeze => std::future::pending().await,
+            Does::Lag => time::sleep(PROBE_EVERY * 9 / 10).await,
+            _ => {}
         }
     }
 
     fn substitutes(&self, _: &[ReadPart], slow: &Nodes) -> Option<Vec<ReadPart>> {
+        // A majority is two of the three nodes.
+        if slow.len() > 1 {
+            return None;
+        }
+
         self.slow.replace(slow.iter().map(|node| &**node).collect());
         Some(vec![pair("xy")])
     }
@@ -83,24 +95,54 @@ impl Hedged for Script {
     fn note_slow(&self, slow: &Nodes) {
         assert_eq!(*self.slow.borrow(), String::from_iter(slow.iter().map(|node| &**node)));
     }
+
+    fn is_small(&self) -> bool {
+        self.is_small
+    }
 }
 
-/// The primaries whose results count, and the nodes that were taken for slow.
-fn read(pairs: [Does; 4], patience_max: Duration) -> [String; 2] {
-    let work = async move {
-        let heavy_until = time::now().plus(3 * PROBE_EVERY);
-        let script = Script {
+impl Script {
+    fn new(pairs: [Does; 4]) -> Self {
+        Self {
             pairs,
-            heavy_until,
+            is_small: false,
+            heavy_until: time::now().plus(3 * PROBE_EVERY),
             hedged: Gate::new(),
             slot: Semaphore::new(1),
             slow: RefCell::default(),
-        };
-        let parts = ["ab", "bc", "ca"].map(pair).to_vec();
-        let finished = Hedges::default().gather(&script, parts, patience_max).await;
-        [finished.map_or("failed".to_owned(), |all| all.responses.concat()), script.slow.take()]
-    };
-    run_here(Driver::Epoll, work).unwrap()
+        }
+    }
+
+    /// The primaries whose results count, and the nodes that were taken for slow.
+    async fn read(&self, pairs: &[&str], patience_max: Duration) -> [String; 2] {
+        let parts = pairs.iter().copied().map(pair).collect();
+        let finished = Hedges::default().gather(self, parts, patience_max).await;
+        [finished.map_or("failed".to_owned(), |all| all.responses.concat()), self.slow.take()]
+    }
+}
+
+fn simulate<T: 'static>(work: impl Future<Output = T> + 'static) -> T {
+    let world = World::new(0);
+    let output = Rc::new(Cell::new(None));
+    world.enter(|| {
+        let output = Rc::clone(&output);
+        let task = spawn_join(async move { output.set(Some(work.await)) });
+        world.run(|| !task.is_finished());
+    });
+    output.take().expect("the task has finished")
+}
+
+/// Reads from all three pairs.
+fn read(pairs: [Does; 4], patience_max: Duration) -> [String; 2] {
+    simulate(async move { Script::new(pairs).read(&["ab", "bc", "ca"], patience_max).await })
+}
+
+/// A small read, which has only the pair ab.
+fn read_small(pairs: [Does; 4]) -> [String; 2] {
+    simulate(async move {
+        let script = Script { is_small: true, ..Script::new(pairs) };
+        script.read(&["ab"], NEVER).await
+    })
 }
 
 #[test]
@@ -136,6 +178,14 @@ fn a_probe_finds_a_stalled_node_that_the_results_do_not_single_out() {
 }
 
 #[test]
+fn the_slow_node_of_a_pair_is_replaced_although_it_responds_to_probes() {
+    use Does::{Heavy, Lag, Succeed};
+    assert_eq!(read_small([Heavy, Lag, Succeed, Succeed]), ["x", "b"]);
+    assert_eq!(read_small([Lag, Succeed, Succeed, Succeed]), ["x", "a"]);
+    assert_eq!(read_small([Heavy, Succeed, Succeed, Succeed]), ["a", ""]);
+}
+
+#[test]
 fn a_read_is_hedged_even_if_all_nodes_have_finished_a_part() {
     use Does::{Stall, Succeed};
     assert_eq!(read([Succeed, Stall, Succeed, Succeed], 2 * PATIENCE_MIN), ["acx", "b"]);
@@ -147,11 +197,7 @@ fn hedges_that_lose_become_rare_and_those_that_win_do_not() {
     let of_2000_reads = |is_won| {
         let work = async move {
             let hedges = Hedges::default();
-            let pairs = [Does::Succeed; 4];
-            let heavy_until = time::now();
-            let hedged = Gate::new();
-            let slot = Semaphore::new(1);
-            let script = Script { pairs, heavy_until, hedged, slot, slow: RefCell::default() };
+            let script = Script::new([Does::Succeed; 4]);
             for _ in 0..2000 {
                 hedges.gather(&script, Vec::new(), NEVER).await.unwrap();
                 if hedges.patience(Duration::ZERO) == PATIENCE_MIN {
@@ -161,7 +207,7 @@ fn hedges_that_lose_become_rare_and_those_that_win_do_not() {
 
             hedges.counts()
         };
-        run_here(Driver::Epoll, work).unwrap()
+        simulate(work)
     };
 
     assert_eq!(of_2000_reads(true).won, 2000);
