@@ -122,6 +122,13 @@ fn nodes_take_more_series_than_their_memory_holds_and_recover() {
     play(ProgressScenario::SeriesBurst);
 }
 
+/// Writes that wait for the stalled commit log fill the links to the node's cores.
+#[test]
+#[ignore = "system"]
+fn statsd_owners_are_polled_although_writes_fill_their_links() {
+    run_progress(692).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 /// The node has 12 MiB free, and too few series for an eviction to free more.
 #[test]
 #[ignore = "system"]

@@ -6,6 +6,7 @@ use m3_coordinator::rpc::{self, GetStatsdStatus, StatsdStream};
 use m3_io::spawn_join;
 use m3_io::time::{self, Monotonic};
 use m3_metric::Span;
+use m3_peer::To;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
@@ -64,7 +65,9 @@ impl Poller {
                 core: Some(slot.core.into()),
             };
             spawn_join(async move {
-                let to = owners.address(&slot)?;
+                // The link to a core has one lane, which writes fill if the owner's disk is slow.
+                // The main link has a lane for polls.
+                let to = To { core: None, ..owners.address(&slot)? };
                 let status = rpc::call(&owners.links, to, request, RESPONSE_WITHIN).await.ok()?;
                 Some((slot.node, partitions, status))
             })
