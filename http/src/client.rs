@@ -36,6 +36,8 @@ const IDLE_MAX: Duration = Duration::from_secs(50);
 const PROBE_EVERY: Duration = Duration::from_secs(15);
 /// Bytes of one read from a connection.
 const READ_BYTES: usize = 64 << 10;
+/// The room that is allocated for the head of a request. A scrape's takes about 400 bytes.
+const USUAL_HEAD_BYTES: usize = 512;
 
 /// Why a request has no complete response.
 #[derive(Debug, thiserror::Error)]
@@ -294,13 +296,21 @@ impl Client {
         let ClientRequest { method, path, headers, body } = request;
         let target = self.url.target(path);
         let forwards = |proxy: &&Proxy| !self.url.is_tls && !proxy.url.is_socks();
-        let mut head = match self.proxy.as_deref().filter(forwards) {
-            None => format!("{method} {target} HTTP/1.1\r\n"),
+        let mut head = String::with_capacity(USUAL_HEAD_BYTES + body.len());
+        match self.proxy.as_deref().filter(forwards) {
+            None => head.extend([method, " ", &target, " HTTP/1.1\r\n"]),
             Some(proxy) => {
                 let server = self.url.authority();
-                format!("{method} http://{server}{target} HTTP/1.1\r\n{}", proxy.header())
+                head.extend([
+                    method,
+                    " http://",
+                    server,
+                    &target,
+                    " HTTP/1.1\r\n",
+                    &proxy.header(),
+                ]);
             }
-        };
+        }
 
         if !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("host")) {
             head.extend(["Host: ", self.url.authority(), "\r\n"]);
@@ -313,7 +323,11 @@ impl Client {
         if method != "GET" || !body.is_empty() {
             head.extend(["Content-Length: ", itoa::Buffer::new().format(body.len()), "\r\n"]);
         }
-        [head.as_bytes(), b"\r\n", body].concat()
+        head.push_str("\r\n");
+
+        let mut message = head.into_bytes();
+        message.extend_from_slice(body);
+        message
     }
 }
 

@@ -68,6 +68,11 @@ pub struct Headers {
 }
 
 impl Headers {
+    /// Has room for `count` headers whose names and values take `bytes`.
+    pub(crate) fn with_capacity(count: usize, bytes: usize) -> Self {
+        Self { text: String::with_capacity(bytes), ends: Vec::with_capacity(count) }
+    }
+
     /// Removes all headers and keeps the memory.
     pub fn clear(&mut self) {
         self.text.clear();

@@ -2,10 +2,10 @@
 //! yet.
 //!
 //! Resident bytes count regardless of who allocated them. A core that needs the resident size reads
-//! it from the kernel again if the last reading is older than [`FRESH_FOR`], so the figure does not
-//! depend on one core that may be busy. Code that is about to allocate a lot first reserves the
-//! bytes ([`Budget::reserve`]) and shrinks the reservation as the memory becomes resident. So
-//! concurrent requests cannot all count on the same free memory.
+//! it from the kernel again if the last reading is too old, so the figure does not depend on one
+//! core that may be busy. Code that is about to allocate a lot first reserves the bytes
+//! ([`Budget::reserve`]) and shrinks the reservation as the memory becomes resident. So concurrent
+//! requests cannot all count on the same free memory.
 //!
 //! Code that can free memory, such as a flush, announces that ([`Budget::announce_release`]). While
 //! a release is pending, and for a while after it, writes that do not fit wait instead of being
@@ -23,8 +23,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// How long a reading of the resident size is reused. A reading costs tens of microseconds.
-pub const FRESH_FOR: Duration = Duration::from_millis(5);
+/// How long a reading of the resident size is reused near the limit. A reading costs tens of
+/// microseconds.
+const FRESH_FOR_MIN: Duration = Duration::from_millis(5);
+/// Far below the limit, a reading is reused for as long as the free memory lasts at this rate of
+/// growth, which no process reaches, and at most for [`FRESH_FOR_MAX`].
+const GROWTH_BYTES_PER_MS: u64 = 64 << 20;
+const FRESH_FOR_MAX: Duration = Duration::from_millis(200);
 
 /// How long a write waits for memory that is about to become free. A write can wait three times: to
 /// receive its body, to decode it, and to store it. The 24 seconds in total are less than the 30
@@ -92,7 +97,7 @@ impl Budget {
         share.of(self.limit)
     }
 
-    /// Resident plus reserved bytes. The resident size is at most [`FRESH_FOR`] old.
+    /// Resident plus reserved bytes. The resident size is from a recent reading.
     #[must_use]
     pub fn used(&self) -> u64 {
         self.renew();
@@ -219,6 +224,12 @@ impl Budget {
         u64::try_from(time::now().since(self.begun).as_micros()).unwrap_or(u64::MAX)
     }
 
+    /// How long the last reading of the resident size is reused.
+    fn fresh_for(&self) -> Duration {
+        let free = self.limit.saturating_sub(self.used_by_last_reading());
+        Duration::from_millis(free / GROWTH_BYTES_PER_MS).clamp(FRESH_FOR_MIN, FRESH_FOR_MAX)
+    }
+
     fn renew(&self) {
         if self.limit == 0 {
             return;
@@ -226,7 +237,7 @@ impl Budget {
 
         let now = self.micros_since_begun();
         let last = self.read_at.load(Ordering::Relaxed);
-        let is_fresh = now < last.saturating_add(FRESH_FOR.as_micros() as u64);
+        let is_fresh = now < last.saturating_add(self.fresh_for().as_micros() as u64);
 
         // Only one core reads the resident size from the kernel; meanwhile the others use the last
         // reading.

@@ -73,3 +73,15 @@ fn resident_bytes_are_read_from_this_process() {
     assert!(budget.used() > 100_000, "a process takes more than that");
     assert!(!budget.is_full());
 }
+
+#[test]
+fn the_resident_size_is_read_more_often_near_the_limit() {
+    const GIB: u64 = 1 << 30;
+    let fresh_ms = |budget: &Budget| budget.fresh_for().as_millis();
+    assert_eq!(fresh_ms(&Budget::reading(1000 * GIB, || GIB)), 200);
+
+    let budget = Budget::reading(5 * GIB, || GIB);
+    assert_eq!(fresh_ms(&budget), 64);
+    let _reservation = budget.reserve(4 * GIB).expect("it fits");
+    assert_eq!(fresh_ms(&budget), 5);
+}

@@ -208,7 +208,8 @@ impl Endpoint {
         };
         let configured = configured.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let adds_accept = self.credentials.connection.is_of_prometheus;
-        let mut headers = own.to_vec();
+        let mut headers = Vec::with_capacity(own.len() + configured.len() + 2);
+        headers.extend_from_slice(own);
         let is_added =
             |name: &str| lacks(own, name) || adds_accept && name.eq_ignore_ascii_case("accept");
         headers.extend(configured.filter(|(name, _)| is_added(name)));

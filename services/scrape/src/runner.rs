@@ -9,12 +9,12 @@ use crate::timetable::Timetable;
 use m3_io::time::{self, Monotonic};
 use m3_io::{Either, Notify, in_slices, race};
 use m3_metric::{Span, Timestamp};
-use m3_state::scrape::{Target, TargetStatus};
+use m3_state::scrape::{Assignment, Target, TargetStatus};
 use std::cell::RefCell;
 use std::future::pending;
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// A scrape stops counting against `scrape.concurrency` after this time, so that slow targets do
@@ -40,6 +40,8 @@ pub(crate) struct Runner {
     env: Rc<Environment>,
     handle: Rc<Handle>,
     target: Arc<Target>,
+    /// The last assignment of targets to cores in which this core had `target`.
+    owned_in: Weak<Assignment>,
     fetcher: Fetcher,
     sampler: Sampler,
     /// The scheduled time of the last scrape, or its real time if it was late. `None` if there was
@@ -60,6 +62,7 @@ impl Runner {
             fetcher: Fetcher::default(),
             sampler: Sampler::new(env, &target),
             target,
+            owned_in: Weak::new(),
             due_ms: None,
             stored: None,
             is_successor: true,
@@ -72,7 +75,7 @@ impl Runner {
     pub(crate) async fn run(&mut self) {
         loop {
             let changed = pin!(self.handle.changed.notified());
-            let Some(target) = self.env.owned(self.target.id) else {
+            if !self.renew_target() {
                 self.due_ms = None;
                 self.is_successor = true;
                 self.fetcher = Fetcher::default();
@@ -80,9 +83,8 @@ impl Runner {
                     Either::Left(()) => continue,
                     Either::Right(()) => return,
                 }
-            };
+            }
 
-            self.target = target;
             let now = self.env.now();
             let due_ms = Timetable::of(&self.target).next_due_ms(self.due_ms, now.to_ms());
             let due = Timestamp::from_ms_saturating(due_ms);
@@ -94,12 +96,25 @@ impl Runner {
                 // No scrape is made while the cluster's time is uncertain, as after a suspension of
                 // the machine. Its samples could get timestamps that have long passed.
                 && !self.env.core.node.cluster_time().is_in_doubt()
-                && let Some(target) = self.env.owned(self.target.id)
+                && self.renew_target()
             {
-                self.target = target;
                 Box::pin(self.scrape(due)).await;
             }
         }
+    }
+
+    /// Takes the target's current definition. Returns false if this core does not scrape it.
+    fn renew_target(&mut self) -> bool {
+        // Assignments rarely change, and a lookup among all targets takes several cache misses.
+        let assignment = self.env.assignment.borrow();
+        if self.owned_in.as_ptr() == Arc::as_ptr(&assignment) {
+            return true;
+        }
+
+        let Some(target) = self.env.owned(self.target.id) else { return false };
+        self.target = target;
+        self.owned_in = Arc::downgrade(&assignment);
+        true
     }
 
     const fn interval_ms(target: &Target) -> i64 {

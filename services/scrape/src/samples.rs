@@ -156,6 +156,10 @@ impl Sampler {
         let mut has_more = true;
         while has_more {
             let mut piece = Piece::default();
+            if let Some(previous) = self.series.live.get(parsed.pieces.len()) {
+                piece.values.floats.reserve_exact(previous.ids.len());
+            }
+
             let read = parser.read(&mut piece);
             has_more = read == Ok(true);
             parsed.error = read.err().map(Into::into);

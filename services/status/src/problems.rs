@@ -125,7 +125,11 @@ impl Problems {
     }
 
     pub fn clear(&self, topic: Topic, subject: &str) {
-        self.all.borrow_mut().remove(&(topic, subject.to_owned()));
+        // Tasks call this every second, and there is usually no problem at all.
+        let mut all = self.all.borrow_mut();
+        if !all.is_empty() {
+            all.remove(&(topic, subject.to_owned()));
+        }
     }
 
     /// Logs the problem if it is new.

@@ -10,6 +10,8 @@ use super::ResponseError;
 use crate::message::Headers;
 
 pub(super) const PROTOCOL: &[u8] = b"HTTP/";
+/// Room for this many headers is allocated at once.
+const USUAL_HEADERS: usize = 8;
 
 pub(super) struct ParsedHead {
     pub status: u16,
@@ -34,8 +36,8 @@ pub(super) fn parse(head: &[u8]) -> Result<ParsedHead, ResponseError> {
     let first = lines.next().unwrap_or_default();
     let (is_1_0, status) = status_line(first).ok_or(ResponseError::Malformed("the status line"))?;
 
-    let mut headers = Headers::default();
-    let mut value = Vec::new();
+    let mut headers = Headers::with_capacity(USUAL_HEADERS, head.len());
+    let mut value = Vec::with_capacity(head.len());
     while let Some(line) = lines.next() {
         let (name, beginning) = header_line(line).ok_or(ResponseError::Malformed("a header"))?;
         value.clear();
