@@ -268,6 +268,7 @@ impl Export<'_> {
 
     fn resource(&mut self, frame: &[u8]) -> Result<(), FormatError> {
         self.times = None;
+        self.attributes = Attributes::Unnamed;
         self.target = self.target_of(frame)?;
 
         for field in messages(frame) {
@@ -317,7 +318,13 @@ impl Export<'_> {
 
         message.clear();
         for part in parts.iter().filter(|part| !part.is_empty()) {
-            message.merge(self.body.slice_ref(part)).map_err(malformed)?;
+            // Attributes and exemplars share the body instead of being copied. That takes atomic
+            // operations, which a point without them can save.
+            let merged = match self.attributes {
+                Attributes::Skipped => message.merge(*part),
+                _ => message.merge(self.body.slice_ref(part)),
+            };
+            merged.map_err(malformed)?;
         }
 
         Ok(message)
@@ -374,7 +381,8 @@ impl Export<'_> {
 
             let is_counter =
                 data.temporality == TEMPORALITY_CUMULATIVE || metric_type == MetricType::Summary;
-            let counter = is_counter.then(|| murmur3_32(self.scope.hash, name.as_bytes()));
+            let counter = (is_counter && writers::has_starts(number, data.frame))
+                .then(|| murmur3_32(self.scope.hash, name.as_bytes()));
 
             let mut plain = Default::default();
             let mut histogram = Default::default();

@@ -12,9 +12,11 @@ use super::series::fields_of;
 use super::{Export, Metric, messages};
 use crate::points::CounterPoint;
 use crate::proto::{Reader, Value};
+use foldhash::fast::FixedState;
 use m3_metric::Timestamp;
 use m3_metric::family::MetricType;
 use m3_metric::murmur3::murmur3_32;
+use std::hash::{BuildHasher, Hasher};
 
 /// The size of the hash table of counters that a node remembers. On a collision, the new counter
 /// replaces the old one.
@@ -145,9 +147,7 @@ impl Export<'_> {
             return;
         }
 
-        let attributes = messages(point).flatten().filter(|field| field.0 == fields_of(data).0);
-        let hashes = attributes.map(|(_, attribute)| murmur3_32(0, attribute));
-        let key = [name, hashes.fold(0, u32::wrapping_add), self.target.hash];
+        let key = [name, hash_attributes(data, point), self.target.hash];
         if last.is_some_and(|last| last.key < key) {
             return;
         }
@@ -174,6 +174,31 @@ impl Export<'_> {
         let room = SAMPLED_MAX.saturating_sub(kept.len());
         kept.extend(self.counters.drain(..).take(room));
     }
+}
+
+/// Whether the first point in a metric's encoded data has a start time. A sender gives one to all
+/// points of a metric or to none, and without it there is nothing to compare.
+pub(super) fn has_starts(data: u64, frame: &[u8]) -> bool {
+    let first = messages(frame).flatten().find(|(number, _)| *number == 1);
+    first.is_some_and(|(_, point)| read_point(data, point).0 > 0)
+}
+
+/// A hash of the attributes of an encoded point, which does not depend on their order.
+fn hash_attributes(data: u64, point: &[u8]) -> u32 {
+    let (attributes, _) = fields_of(data);
+    let mut sum = 0_u32;
+
+    let mut reader = Reader::new(point);
+    while let Ok(Some(field)) = reader.next() {
+        if let Value::Bytes(attribute) = field.value
+            && field.number == attributes
+        {
+            let mut hasher = FixedState::default().build_hasher();
+            hasher.write(attribute);
+            sum = sum.wrapping_add(hasher.finish() as u32);
+        }
+    }
+    sum
 }
 
 /// The start, the time, and the value or count of an encoded point.
@@ -222,6 +247,14 @@ mod tests {
             };
             writers.compare(&point, 0) == Some(Finding::SeveralWriters)
         })
+    }
+
+    #[test]
+    fn a_counter_is_identified_by_its_attributes_in_any_order() {
+        // An attribute is field 7 of the point of a sum, and an exemplar field 5.
+        let hash = |point: &[u8]| hash_attributes(7, point);
+        assert_eq!(hash(b"\x3a\x01a\x3a\x01b"), hash(b"\x3a\x01b\x2a\x01x\x3a\x01a"));
+        assert_ne!(hash(b"\x3a\x01a\x3a\x01b"), hash(b"\x3a\x01a\x3a\x01c"));
     }
 
     #[test]
