@@ -126,9 +126,8 @@ pub(crate) async fn last_scrape_ms(
     Ok(scrapes_ms(env, target, range_ms).await?.into_iter().max())
 }
 
-/// Runs after this node's first scrape of a target, at `time`. Writes stale markers for the series
-/// that were in the last stored scrape, which another node or an earlier process made, but are not
-/// in this one.
+/// Runs after a scrape at `time` if another node or an earlier process may have made the previous
+/// one. Writes stale markers for the series that were in that scrape, but are not in this one.
 pub(crate) async fn end_missing_series(env: Rc<Environment>, target: Arc<Target>, time: Timestamp) {
     let before = (time.to_ms() - env.config().query.lookback_ms(), time.to_ms() - 1);
     let mut scrapes_ms = match scrapes_ms(&env, &target, before).await {

@@ -28,9 +28,9 @@ const WAIT_PART: u32 = 10;
 pub(crate) struct Entry {
     pub scrape: Scrape,
     pub target: Arc<Target>,
-    /// Whether this is the first scrape since this core got the target. The previous scrape may
-    /// then be from another node, or from before a restart.
-    pub is_first: bool,
+    /// Whether the previous scrape may be from another node, or from before a restart. That is so
+    /// when this core has just got the target, and after a gap in its scrapes.
+    pub is_successor: bool,
 }
 
 pub(crate) struct Queue {
@@ -130,7 +130,7 @@ impl Queue {
     }
 
     /// Writes one scrape. Returns false if the write must be retried.
-    async fn write(&self, Entry { scrape, target, is_first }: &Entry) -> bool {
+    async fn write(&self, Entry { scrape, target, is_successor }: &Entry) -> bool {
         if !self.env.has_quorum() {
             self.error.replace(Some("the node has no quorum".to_owned()));
             return false;
@@ -153,7 +153,7 @@ impl Queue {
             let text = format!("node {node} has lost samples of buffered scrapes: {why}");
             self.env.core.problems.note(Topic::Scraping, &format!("backlog of {node}"), text);
         }
-        if *is_first && outcome.is_whole() {
+        if *is_successor && outcome.is_whole() {
             spawn(handover::end_missing_series(
                 Rc::clone(&self.env),
                 Arc::clone(target),

@@ -49,6 +49,7 @@ pub(crate) struct Runner {
     due_ms: Option<i64>,
     /// The timestamp of the last scrape that was queued for storing.
     stored: Option<Timestamp>,
+    /// [`Entry::is_successor`] for the next scrape.
     is_successor: bool,
     /// The memory that the last successful scrape has used.
     usual_bytes: usize,
@@ -128,6 +129,14 @@ impl Runner {
         if is_punctual { due } else { Timestamp::from_ms_saturating(sent.to_ms()) }
     }
 
+    /// Whether another node may have made the scrape before the one at `time`. Peers take over the
+    /// targets of a node that is paused or cut off, while that node still regards them as its own.
+    fn has_gap_before(&self, time: Timestamp) -> bool {
+        let usual_max_ms = Self::interval_ms(&self.target) * 3 / 2;
+        self.stored.is_some_and(|stored| (time - stored).to_ms() > usual_max_ms)
+            && self.env.config().discovery.is_cluster()
+    }
+
     async fn scrape(&mut self, due: Timestamp) {
         let env = Rc::clone(&self.env);
         let target = Arc::clone(&self.target);
@@ -168,8 +177,11 @@ impl Runner {
             TargetStatus { time: Some(time), duration, through, ..TargetStatus::default() };
         match sampled {
             Ok((scrape, error)) => {
-                let is_first = std::mem::take(&mut self.is_successor);
-                self.handle.queue.push(Entry { scrape, target, is_first });
+                // Another node may also have made a scrape at this `time` that has other series, if
+                // this one's response was delayed. So a gap affects the next scrape as well.
+                let has_gap = self.has_gap_before(time);
+                let is_successor = std::mem::replace(&mut self.is_successor, has_gap) || has_gap;
+                self.handle.queue.push(Entry { scrape, target, is_successor });
                 self.stored = Some(time);
                 status.is_up = Some(error.is_none());
                 match error {
@@ -246,7 +258,7 @@ impl Runner {
                     let entry = Entry {
                         scrape: self.sampler.end(ended),
                         target: Arc::clone(target),
-                        is_first: false,
+                        is_successor: false,
                     };
                     return self.handle.queue.push(entry);
                 }

@@ -2,10 +2,10 @@
 
 use super::{Exporter, config, data, problems, targets, wait_for, wait_for_problem, write};
 use crate::cluster::machines::{IDS, TestCluster, prepare, prepare_many};
-use crate::harness::{PATIENCE, now_ms, until, wait_until};
+use crate::harness::{PATIENCE, SignalOnDrop, now_ms, signal, until, wait_until};
 use serde_json::json;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
 
 #[test]
 #[ignore = "system"]
@@ -226,4 +226,35 @@ fn targets_that_are_removed_as_their_owner_dies_get_stale_markers() {
     wait_until("all nodes have the new list", || targets(client, "").len() == 2);
     cluster.kill(2);
     wait_for(client, "count(up) == 2 and count(a) == 2");
+}
+
+#[test]
+#[ignore = "system"]
+fn series_that_begin_and_end_while_their_owner_is_paused_get_stale_markers() {
+    let Some((etcd, specs)) = prepare() else { return };
+    let page = Arc::new(Mutex::new("kept 1\n"));
+    let shown = Arc::clone(&page);
+    let exporter = Exporter::start(move |request| request.send_text(&shown.lock().unwrap()));
+    let mut file =
+        config(&Vec::from_iter((0..30).map(|n| exporter.job(&format!("j{n}"), json!({})))));
+    file["global"]["scrape_interval"] = "3s".into();
+    specs.iter().for_each(|spec| spec.configure(&file.to_string()));
+
+    let cluster = TestCluster::start_at(etcd, specs, 3);
+    let client = &mut cluster.client(0);
+    wait_until("the last node scrapes", || {
+        let all = targets(client, "");
+        all.iter().filter(|one| one["owner"] == IDS[2] && one["health"] == "up").count() > 2
+    });
+    wait_for(client, "count(count_over_time(kept[1h]) >= 2) == 30");
+
+    let pid = cluster.node(2).pid();
+    let resume = SignalOnDrop(pid, "CONT");
+    signal(pid, "STOP");
+    *page.lock().unwrap() = "kept 2\nbrief 1\n";
+    wait_for(client, "count(count_over_time(brief[1h]) >= 2) == 30");
+
+    *page.lock().unwrap() = "kept 3\n";
+    drop(resume);
+    wait_for(client, "count(kept == 3) == 30 unless on () brief");
 }
