@@ -111,14 +111,16 @@ pub(super) async fn failing_writes(load: &Load) {
     others.iter().for_each(|other| other.host().fill_disk(Some(0)));
     while write().await.is_ok() {}
 
-    let write_all = async || {
+    let do_all_fail = async || {
         let writes = (0..WRITES).map(|_| async { Ok::<_, Infallible>(write().await) });
         let Ok(results) = try_join_all(40, writes).await;
-        assert!(results.iter().all(Result::is_err), "most disks are full");
+        results.iter().all(Result::is_err)
     };
-    write_all().await;
+    // A commit log that has rejected one write may still have space for a smaller one.
+    while !do_all_fail().await {}
+
     let before = metric(node, "m3ring_link_questions_total").await;
-    write_all().await;
+    assert!(do_all_fail().await, "most disks are full");
     let sent = metric(node, "m3ring_link_questions_total").await - before;
 
     let attempts = sent as f64 / (WRITES * others.len() as u64) as f64;
