@@ -53,3 +53,10 @@ fn deltas_count_once_with_downsampling_moves_a_bucket_and_another_site() {
         assert!(report.count(event) > 0, "no {event:?}: {report:?}");
     }
 }
+
+/// A node crashes twice around a late point at the end of a window, and is then replaced.
+#[test]
+#[ignore = "system"]
+fn a_late_delta_keeps_its_interval_through_two_crashes_and_a_move() {
+    run_deltas(4893).unwrap_or_else(|failure| panic!("{failure}"));
+}

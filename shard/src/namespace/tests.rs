@@ -1,6 +1,8 @@
 //! Compares a namespace with a plain map of the samples that were written.
 
 use super::*;
+use crate::commitlog::entry::{Entries, Entry};
+use crate::commitlog::frame::FRAME_HEADER_BYTES;
 use crate::validate::SampleValidator;
 use m3_metric::{Details, MatchOp, Matcher, Span, Timestamp, WriteBatch};
 use m3_testing::Random;
@@ -518,6 +520,26 @@ fn details_sent_again_are_not_logged_again() {
 
     all.iter().for_each(|(n, start_ms)| assert_eq!(write_with(*n, *start_ms), (0, 0), "{n}"));
     assert!(write_with(70, 9).1 > 0, "another start is news");
+}
+
+/// The earlier part of the log may be gone when the late sample is replayed.
+#[test]
+fn a_replica_logs_the_details_of_a_late_sample_between_others_with_the_same() {
+    let mut store = store(ONE);
+    store.volumes_mut().set_replica(true);
+    let mut logged_details = |n: i64| {
+        let mut request = request(&[("a", NOW + n * 1_000_000, 1.0)]);
+        request.samples.note_details(Details::with_start(60_000));
+        let mut payload = Payload::default();
+        store_all(&mut store, &request, &mut payload);
+
+        let bytes = payload.take(Vec::new());
+        let entries = Entries(bytes.get(FRAME_HEADER_BYTES..).unwrap_or_default());
+        entries.filter(|entry| matches!(entry, Ok(Entry::Details { .. }))).count()
+    };
+
+    assert_eq!([1, 3, 2].map(&mut logged_details), [1, 1, 1]);
+    assert_eq!([1, 3, 2].map(&mut logged_details), [0, 0, 0], "duplicates are not logged");
 }
 
 #[test]

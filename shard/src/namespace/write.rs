@@ -269,6 +269,10 @@ impl NamespaceStore {
 
     /// Records the start times of samples and appends them to the commit log's `payload`, except
     /// those that are stored already. The samples themselves must have been written before.
+    ///
+    /// A replica passes only samples that it has just logged, and always logs their start times.
+    /// Otherwise a replay without the earlier segments would restore a sample without its start
+    /// time, and a node that copied it would never get that: repair does not compare start times.
     pub(super) fn write_details(&mut self, mut all: Vec<SeriesDetails>, payload: &mut Payload) {
         all.retain(|one| {
             let is_new = !self.has_details(*one);
@@ -276,7 +280,7 @@ impl NamespaceStore {
                 self.log_series(one.series, payload);
                 self.details[State::Current as usize].note(*one);
             }
-            is_new
+            is_new || self.volumes.is_replica()
         });
         payload.details(self.id, &all);
     }
