@@ -235,8 +235,8 @@ impl Cluster {
     }
 
     /// Sets the nodes that lack samples which they had acknowledged. They get writes and count for
-    /// them, but are not read. If this node is among them, it rejects the reads of peers, which may
-    /// not know yet.
+    /// them, but a read tries them only if it cannot meet its level otherwise. If this node is
+    /// among them, it rejects the reads of peers.
     pub fn set_incomplete(&self, nodes: BTreeSet<Arc<str>>) {
         self.incomplete.replace(nodes);
     }

@@ -77,6 +77,23 @@ impl Cluster {
         plan(&is_up).map_err(|not_met| CoordinatorError::Consistency(not_met.to_string()))
     }
 
+    /// Like [`Self::plan`], but also reads the peers that etcd lists as incomplete. Such a peer may
+    /// be ready already, since the end of its bootstrap reaches this node only through etcd. One
+    /// that is not rejects the read. Returns `None` unless the plan meets the level.
+    pub(crate) fn plan_with_incomplete(
+        &self,
+        layout: &Layout,
+        level: ReadLevel,
+        failed: &BTreeSet<Arc<str>>,
+        options: PlanOptions<'_>,
+    ) -> Option<ReadPlan> {
+        let is_read = |node: &str| {
+            let may_be_complete = !self.is_me(node) || self.is_complete(node);
+            may_be_complete && !failed.contains(node) && self.is_usable(node)
+        };
+        self.plan_among(layout, level, &is_read, options).ok().filter(|plan| plan.not_met == 0)
+    }
+
     /// Plans a read from the nodes that `is_read` accepts, and prefers the healthy ones.
     pub(crate) fn plan_among(
         &self,

@@ -80,11 +80,19 @@ impl Reader {
 
         loop {
             let layout = cluster.placed_layout_of(side)?;
-            let plan = cluster.plan(&layout, level, &failed, self.plan_options(None));
+            let options = self.plan_options(None);
+            let plan = match cluster.plan(&layout, level, &failed, options) {
+                Ok(plan) if plan.not_met == 0 => Ok(plan),
+                unmet => {
+                    cluster.plan_with_incomplete(&layout, level, &failed, options).map_or(unmet, Ok)
+                }
+            };
+
             // Too few replicas are left. Wait and try all again: a replica that rejected the read
-            // may be about to get the same settings or placement as this node.
+            // may be about to get the same settings or placement as this node. A bootstrap takes
+            // too long to wait for.
             if !plan.as_ref().is_ok_and(|plan| plan.not_met == 0)
-                && (!failed.is_empty() || cluster.is_settling())
+                && (failed.iter().any(|node| cluster.is_complete(node)) || cluster.is_settling())
                 && retries.next().await
             {
                 failed.clear();

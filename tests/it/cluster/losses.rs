@@ -62,6 +62,9 @@ fn set_retention(cluster: &Cluster, at: usize, retention: &str) {
     let options = json!({ "retentionOptions": { "retentionPeriodDuration": retention } });
     let body = json!({ "name": "default", "options": options }).to_string();
     cluster.client(at).change("PUT", NAMESPACE, &body);
+
+    // A node with a slow disk adopts the change late, and rejects reads until then.
+    cluster.client(at).post_change(&format!("{NAMESPACE}/ready"), r#"{"name":"default"}"#);
 }
 
 fn problems(cluster: &Cluster, at: usize) -> String {

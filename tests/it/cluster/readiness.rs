@@ -3,7 +3,7 @@
 use super::machines::{TestCluster, prepare};
 use super::mistakes::until_unready;
 use super::{sample, value};
-use crate::harness::{Client, now_ms};
+use crate::harness::{Client, now_ms, wait_until};
 
 #[test]
 #[ignore = "system"]
@@ -53,6 +53,37 @@ fn a_rolling_restart_that_waits_for_ready_fails_no_request() {
         three.revive(at);
         three.wait_until_ready(at);
     }
+}
+
+/// The other nodes learn from etcd that a bootstrap has ended, which can take any time.
+#[test]
+#[ignore = "system"]
+fn a_node_that_is_ready_after_its_bootstrap_counts_for_reads_at_once() {
+    let Some((etcd, specs)) = prepare() else { return };
+    let config = "db: {client: {readConsistencyLevel: majority, writeTimeout: 2s}}";
+    specs.iter().for_each(|spec| spec.configure(config));
+    let mut three = TestCluster::start_at(etcd, specs, 3);
+    let mut client = three.client(0);
+    let now = now_ms();
+    wait_until("the write is accepted", || client.remote_write(&sample("x", now)).status == 200);
+
+    // The bootstrap cannot end while the third node is down.
+    [1, 2].into_iter().for_each(|at| three.kill(at));
+    three.specs[1].wipe();
+    three.revive(1);
+    wait_until("the first node knows of the bootstrap", || {
+        let mut status = |path| client.get(path).status;
+        status("/ready?reads=false") == 200 && status("/ready?writes=false") == 503
+    });
+    let rejected = client.query("count(x)", now as f64 / 1e3);
+    assert!(rejected.text().contains("consistency level majority"), "{}", rejected.text());
+
+    three.etcd.kill(0);
+    three.revive(2);
+    three.wait_until_ready(1);
+    three.kill(2);
+
+    assert_eq!(value(&mut three.client(0), "count(x)", now), Some(1.0));
 }
 
 #[test]
