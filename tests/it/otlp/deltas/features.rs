@@ -147,6 +147,10 @@ fn graphite_counts_deltas_once_where_raw_samples_follow_downsampled_ones() {
     let mut client = node.client();
     add_namespace_of(&mut client, "windows", (720, "24h"), Some(("5m", true)));
 
+    // Without a current sample, retention counts back from the end of the newest block, which is
+    // yesterday's in the first hours of a day.
+    client.write("up", &[(now_ms(), 1.0)]).expect(200);
+
     let begin_ms = now_ms() / (5 * MINUTE_MS) * 5 * MINUTE_MS - 150 * MINUTE_MS;
     send(&mut client, &[deltas("orders", (begin_ms, MINUTE_MS), &[10; 60])]);
 
