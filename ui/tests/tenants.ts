@@ -178,7 +178,9 @@ const drafts = (binary: string): Check => ({
       const editor = page.getByRole('textbox', { name: 'Expression 1' })
       await open('?g0.expr=count({code!=""})&scope.storage=raw')
       await hasText(page.getByRole('cell'), /^231$/)
-      await editor.fill('up + 1')
+      // `fill` selects through the DOM, and the editor may restore its own selection before the text arrives.
+      await editor.press('ControlOrMeta+a')
+      await page.keyboard.insertText('up + 1')
       await page.getByRole('combobox', { name: 'Namespace' }).selectOption('')
       await tenant.selectOption({ label: 'trial' })
       await hasText(page.getByRole('cell'), /^41$/)
