@@ -14,11 +14,13 @@
 #![warn(clippy::arithmetic_side_effects)]
 
 mod cardinality;
+mod corrections;
 mod replicated;
 mod timer;
 mod timestamped;
 
 pub use cardinality::MEMBERS_EXACT_MAX;
+pub use corrections::lower_to_later;
 pub use replicated::MetricSamples;
 
 use cardinality::Cardinality;

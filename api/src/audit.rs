@@ -16,7 +16,7 @@ use m3_coordinator::request::{FetchOptions, ReadRequest, Selection};
 use m3_coordinator::rewrite::{Replica, Rewrite, Rewritten, Sender};
 use m3_coordinator::shared::Dialect;
 use m3_dbnode::request::{Destination, Origin};
-use m3_ha::{Verdicts, selector};
+use m3_ha::{Verdicts, is_mixed, selector};
 use m3_io::spawn;
 use m3_io::time::{self, Monotonic};
 use m3_metric::labels::{METRIC_NAME, is_delta};
@@ -42,8 +42,6 @@ const ROUNDS_BEFORE: i64 = 3;
 const MISS_COUNTS_FOR_ROUNDS: u32 = 10;
 /// How far back a counter is read, in milliseconds.
 const COUNTER_READ_MS: i64 = 600_000;
-/// So many samples in a row that rise and fall in turn are from two sources.
-const MIXED_SAMPLES: usize = 8;
 const COUNTER_SUFFIXES: [&str; 3] = ["_total", "_count", "_bucket"];
 
 /// The sender of some samples; `None` if they are of no pair.
@@ -255,30 +253,4 @@ impl Audit {
 fn is_counter(labels: &Labels) -> bool {
     let name = labels.get(METRIC_NAME).unwrap_or_default();
     COUNTER_SUFFIXES.iter().any(|suffix| name.ends_with(suffix)) && !is_delta(labels.as_bytes())
-}
-
-/// Whether a counter falls at every second sample for a while, although the even samples by
-/// themselves do not, and neither do the odd ones. Restarts look different.
-fn is_mixed(points: &[(i64, f64)]) -> bool {
-    points.windows(MIXED_SAMPLES).any(|run| {
-        let falls = run.array_windows().filter(|[a, b]| b.1 < a.1).count();
-        let each_rises = run.array_windows().all(|[a, _, c]| a.1 <= c.1);
-        falls >= MIXED_SAMPLES / 2 && each_rises && run[0].1 < run[MIXED_SAMPLES - 2].1
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::is_mixed;
-
-    #[test]
-    fn two_scrapes_of_a_counter_are_told_from_restarts_and_gauges() {
-        let is_mixed =
-            |values: [u8; 9]| is_mixed(&Vec::from_iter((0..).zip(values.map(f64::from))));
-        assert!(is_mixed([13, 10, 23, 20, 33, 30, 43, 40, 53]));
-        assert!(is_mixed([1, 100, 2, 101, 3, 102, 4, 103, 5]));
-        assert!(!is_mixed([1, 2, 3, 4, 5, 6, 7, 8, 9]));
-        assert!(!is_mixed([5, 9, 0, 4, 8, 0, 3, 7, 0]));
-        assert!(!is_mixed([1, 0, 1, 0, 1, 0, 1, 0, 1]));
-    }
 }

@@ -70,22 +70,3 @@ pub(crate) async fn find(call: &WebUiCall) -> Result<WebUiFile, ApiError> {
         body: (!is_known).then_some(gzip.unwrap_or(file.content)),
     })
 }
-
-#[cfg(test)]
-mod tests {
-    use super::FILES;
-    use std::path::Path;
-
-    #[test]
-    fn every_built_file_is_served() {
-        let dist = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ui/dist");
-        let assets = std::fs::read_dir(dist.join("assets")).unwrap();
-        let mut built: Vec<_> =
-            assets.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
-        built.push("index.html".to_owned());
-        built.sort();
-        let mut served: Vec<_> = FILES.iter().map(|file| file.name.to_owned()).collect();
-        served.sort();
-        assert_eq!(served, built);
-    }
-}

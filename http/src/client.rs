@@ -9,11 +9,13 @@
 //! cancels the server's work. There is no timer, and a task only for a tunnel through a proxy with
 //! TLS.
 
+mod retry_after;
 mod socks;
 #[cfg(test)]
 mod tests;
 mod url;
 
+pub use retry_after::retry_after;
 pub use socks::SocksError;
 pub use url::{Url, UrlError, escape, unescape};
 

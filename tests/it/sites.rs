@@ -11,6 +11,7 @@ mod hostile;
 mod layouts;
 mod link;
 mod m3_scenarios;
+mod profile;
 mod prometheus;
 mod receivers;
 mod remotes;

@@ -540,6 +540,28 @@ fn no_test_skips_silently() {
     assert_eq!(names.max(), Some("skipped"), "the list of skipped tests must run last");
 }
 
+/// A crate with few unit tests has `test = false`, so that `cargo test` compiles it only once. A
+/// test in it would never run.
+#[test]
+fn crates_that_are_not_tested_have_no_tests() {
+    let is_untested = |text: &str| {
+        let mut tables = text.split("\n[");
+        tables.any(|table| table.starts_with("lib]") && table.contains("\ntest = false"))
+    };
+    let manifests = files("toml").into_iter().filter(|(_, text)| is_untested(text));
+    let mut sources = Vec::from_iter(manifests.map(|(path, _)| path.with_file_name("src")));
+    assert!(sources.contains(&PathBuf::from("api/src")), "{sources:?}");
+    sources.push("src/main.rs".into());
+
+    let mut broken = Vec::new();
+    for (path, text) in files("rs") {
+        if text.contains("#[test]") && sources.iter().any(|source| path.starts_with(source)) {
+            broken.push(format!("{}: its tests never run; move them to tests/it", path.display()));
+        }
+    }
+    none(&broken);
+}
+
 #[test]
 fn the_workflow_has_every_step_of_the_gate() {
     let gate = fs::read_to_string(root().join(".ci/run")).unwrap();

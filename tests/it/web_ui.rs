@@ -3,6 +3,8 @@
 use crate::blocks::flushing;
 use crate::harness::{Node, gunzip, now_ms, wait_until};
 use serde_json::Value;
+use std::fs;
+use std::path::Path;
 
 /// The headers that prevent script injection through label values.
 const SECURITY_HEADERS: [(&str, &str); 3] = [
@@ -37,6 +39,19 @@ fn the_web_ui_is_served_and_cacheable() {
     assert_eq!((known.status, known.body.len()), (304, 0));
     client.get("/assets/nothing.js").expect(404);
     assert_eq!(client.get("/assets/api.md").expect(200).text(), include_str!("../../docs/api.md"));
+}
+
+#[test]
+fn every_built_file_is_served() {
+    let node = Node::start(&["--cores", "0"]);
+    let mut client = node.client();
+    let dist = Path::new(env!("CARGO_MANIFEST_DIR")).join("ui/dist");
+    assert_eq!(client.get("/").expect(200).body, fs::read(dist.join("index.html")).unwrap());
+
+    for file in fs::read_dir(dist.join("assets")).unwrap().map(Result::unwrap) {
+        let path = format!("/assets/{}", file.file_name().display());
+        assert!(client.get(&path).expect(200).body == fs::read(file.path()).unwrap(), "{path}");
+    }
 }
 
 #[test]

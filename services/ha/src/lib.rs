@@ -15,7 +15,10 @@
 
 pub mod arbiter;
 pub mod election;
+mod mixed;
 pub mod status;
+
+pub use mixed::is_mixed;
 
 use arbiter::{Decision, PAIRS_MAX, Request};
 use election::{CLOCK_ERROR_MS_MAX, Claim, Election, Lags, Timing};

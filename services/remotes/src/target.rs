@@ -2,11 +2,10 @@
 
 use super::endpoint::{Endpoint, error_message, short_body};
 use super::{FORWARDS_TO, SAMPLES_REJECTED, SiteId, throttled};
-use jiff::fmt::rfc2822::DateTimeParser;
 use m3_config::TargetConfig;
 use m3_coordinator::forward::{ForwardTarget, Receiver, SendError, Sending};
 use m3_formats::remote_write::forward::compress;
-use m3_http::client::{ClientRequest, ClientResponse};
+use m3_http::client::{ClientRequest, ClientResponse, retry_after};
 use m3_io::time;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -97,31 +96,8 @@ impl HttpTarget {
     }
 }
 
-/// The pause that `Retry-After` asks for at `now_ns`, by seconds or by a date.
-fn retry_after(text: &str, now_ns: i64) -> Option<Duration> {
-    if let Ok(seconds) = text.parse() {
-        return Some(Duration::from_secs(seconds));
-    }
-    let until = DateTimeParser::new().parse_timestamp(text).ok()?;
-    u64::try_from(until.as_nanosecond() - i128::from(now_ns)).ok().map(Duration::from_nanos)
-}
-
 impl ForwardTarget for HttpTarget {
     fn send<'a>(&'a self, body: &'a [u8], window_ms: Option<i64>) -> Sending<'a> {
         Box::pin(self.attempt(body, window_ms))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Duration, retry_after};
-
-    #[test]
-    fn retry_after_is_seconds_or_a_date() {
-        let pause = |text| retry_after(text, 1_700_000_000 * 1_000_000_000);
-        assert_eq!(pause("7"), Some(Duration::from_secs(7)));
-        assert_eq!(pause("Tue, 14 Nov 2023 22:13:30 GMT"), Some(Duration::from_secs(10)));
-        assert_eq!(pause("Tue, 14 Nov 2023 22:13:00 GMT"), None);
-        assert_eq!(pause("soon"), None);
     }
 }

@@ -5,6 +5,7 @@ use super::{
     start, texts, wait_for_result, write_rules,
 };
 use crate::harness::{Node, assert_contains, signal};
+use m3_state::settings::rule_files::{Namespace, RuleFilesError, check_complete};
 use serde_json::json;
 use std::fs;
 
@@ -86,4 +87,18 @@ fn alerts_stay_when_their_file_is_renamed() {
     let files = texts(&groups(&mut client, ""), "/file");
     assert!(matches!(&files[..], [file] if file.ends_with("/b.rules")), "{files:?}");
     assert_eq!(active_second(&firing(&mut client, "Always")), active_second(&before));
+}
+
+#[test]
+fn rules_go_with_their_file_but_not_with_its_contents_or_its_directory() {
+    let check = |directory: &str, yaml: Option<&str>| {
+        let name = format!("{}/{directory}/r.yml", env!("CARGO_MANIFEST_DIR"));
+        let file = |yaml: &str| Namespace { name: name.clone(), yaml: yaml.to_owned() };
+        let patterns = [name.replace("r.yml", "*.yml").into()];
+        check_complete(&patterns, &[file("groups: [{name: g}]")], yaml.map(file).as_slice())
+    };
+
+    assert!(check("src", None).and(check("src", Some("groups: []"))).is_ok());
+    assert!(matches!(check("src", Some("\n")), Err(RuleFilesError::Emptied(_))));
+    assert!(matches!(check("gone", None), Err(RuleFilesError::Io(_))));
 }

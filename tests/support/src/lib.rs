@@ -24,9 +24,9 @@ mod temp_dir;
 
 // These are dependencies only to unify their features (see `Cargo.toml`).
 use {
-    addr2line as _, bcrypt as _, compio as _, criterion as _, h2 as _, hdrhistogram as _,
-    prost as _, rcgen as _, roaring as _, rusty_s3 as _, serde_saphyr as _, thiserror as _,
-    tracing_subscriber as _, ureq as _,
+    addr2line as _, bcrypt as _, compio as _, either as _, h2 as _, prost as _, rcgen as _,
+    roaring as _, rusty_s3 as _, serde_saphyr as _, thiserror as _, tracing_subscriber as _,
+    ureq as _,
 };
 
 pub use etcd::Etcd;

@@ -168,22 +168,3 @@ pub fn check_complete(
     }
     Ok(())
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn rules_go_with_their_file_but_not_with_its_contents_or_its_directory() {
-        let check = |directory: &str, yaml: Option<&str>| {
-            let name = format!("{}/{directory}/r.yml", env!("CARGO_MANIFEST_DIR"));
-            let file = |yaml: &str| Namespace { name: name.clone(), yaml: yaml.to_owned() };
-            let patterns = [name.replace("r.yml", "*.yml").into()];
-            check_complete(&patterns, &[file("groups: [{name: g}]")], yaml.map(file).as_slice())
-        };
-
-        assert!(check("src", None).and(check("src", Some("groups: []"))).is_ok());
-        assert!(matches!(check("src", Some("\n")), Err(RuleFilesError::Emptied(_))));
-        assert!(matches!(check("gone", None), Err(RuleFilesError::Io(_))));
-    }
-}
