@@ -212,7 +212,7 @@ installs() {
 upgrades() {
   local page jobs
   prepare upgraded
-  # The released chart has no Kubernetes discovery.
+  # Without Kubernetes discovery, which the upgrade turns on.
   jobs='scrapeConfigs=[{"job_name": "dns", "metrics_path": "/metrics.txt", "dns_sd_configs": [{"names": ["steady.upgraded.svc.cluster.local"], "type": "A", "port": 8080}]}]'
   release "$work/$chart" --set image.tag=released --set-json "$jobs,ruler.files={\"dns.yml\": $(rules dns)}"
   within 180 page_of dns

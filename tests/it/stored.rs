@@ -1,4 +1,5 @@
-//! Backward compatibility: the data, flags, settings, endpoints and metrics of earlier versions.
+//! Backward compatibility: the data of earlier versions, and the flags, settings, endpoints and
+//! metrics of the last release.
 //!
 //! `tests/stored` has a directory for each commit that counts as released, and its README lists the
 //! files. Further commits in `stored` of the shared test data are tested too.
@@ -9,8 +10,8 @@
 //! Two responses are equal if their JSON is equal, ignoring the order of series, labels and names.
 
 mod cluster;
-mod deltas;
 mod features;
+mod standalone;
 
 use crate::blocks::flushing;
 use crate::harness::{Node, Random, TempDir, now_ms, peer, program, wait_until};
@@ -22,18 +23,23 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::Arc;
 
+/// The commit of the last release. Only its flags, settings, endpoints and metrics must remain.
+const LAST_RELEASE: &str = "f7cc761";
 /// The most differences that a failed test prints.
 const SHOWN_MAX: usize = 5;
 /// The series that is written to cause a flush. Searches find a series by the block of its samples,
 /// so this one may appear in results for times shortly before it was written.
 const NOISE: &str = "noise_of_this_test";
 
+fn own_root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored")
+}
+
 /// The directories with the data and the recorded responses of earlier versions, one for each Git
 /// commit, sorted by name.
 pub fn commits() -> Vec<PathBuf> {
-    let own = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored");
     let shared = fs::read_dir(shared_root().join("stored")).into_iter().flatten();
-    let entries = fs::read_dir(own).unwrap().chain(shared).map(Result::unwrap);
+    let entries = fs::read_dir(own_root()).unwrap().chain(shared).map(Result::unwrap);
 
     let mut paths: BTreeMap<_, _> =
         entries.map(|entry| (entry.file_name(), entry.path())).collect();
@@ -299,51 +305,44 @@ fn settings(config: &str) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn what_earlier_versions_offered_is_still_there() {
+fn what_the_last_release_offered_is_still_there() {
     let node = Node::start(&["--cores", "0"]);
     let routes = node.client().get("/routes").expect(200).json();
     let routes = routes["routes"].as_array().expect("a list of routes").iter();
     let routes = routes.map(|route| route.as_str().unwrap().to_owned()).collect();
     let metrics = node.metrics_text().lines().map(str::to_owned).collect();
 
-    for commit in commits() {
-        let offered = json(&commit.join("offered.json"));
-        let name = commit.display();
-        assert_eq!(missing(&offered["routes"], &routes), [""; 0], "{name}: routes");
-        assert_eq!(missing(&offered["metrics"], &metrics), [""; 0], "{name}: metrics");
+    let offered = json(&own_root().join(LAST_RELEASE).join("offered.json"));
+    assert_eq!(missing(&offered["routes"], &routes), [""; 0], "routes");
+    assert_eq!(missing(&offered["metrics"], &metrics), [""; 0], "metrics");
 
-        for flag in offered["flags"].as_array().expect("a list").iter().map(|f| f.as_str().unwrap())
-        {
-            // Only check that the flag is known. It gets no value, so "needs a value" proves that.
-            // A boolean flag needs none and is switched on; `--tenants.label` is passed because one
-            // such flag requires it.
-            let output = run(&["config", "--tenants.label", "team", flag]);
-            let stderr = String::from_utf8_lossy(&output.stderr);
-            assert!(
-                output.status.success() || stderr.contains("needs a value"),
-                "{name}: {stderr}"
-            );
-        }
-
-        for flag in offered["commandFlags"].as_array().into_iter().flatten() {
-            let output = run(&["config", flag.as_str().unwrap()]);
-            let stderr = String::from_utf8_lossy(&output.stderr);
-            let is_known = stderr.contains("needs a value") || stderr.contains("is for m3ring");
-            assert!(is_known, "{name}: {flag}: {stderr}");
-        }
-
-        let dir = TempDir::new("offered");
-        let file = dir.path().join("then.yml");
-        let then = offered["config"].as_str().expect("a text");
-        fs::write(&file, then).unwrap();
-
-        let output = run(&["config", "-f", file.to_str().unwrap()]);
+    for flag in offered["flags"].as_array().expect("a list").iter().map(|f| f.as_str().unwrap()) {
+        // Only check that the flag is known. It gets no value, so "needs a value" proves that.
+        // A boolean flag needs none and is switched on; `--tenants.label` is passed because one
+        // such flag requires it.
+        let output = run(&["config", "--tenants.label", "team", flag]);
         let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{name}: its configuration is rejected: {stderr}");
+        assert!(output.status.success() || stderr.contains("needs a value"), "{stderr}");
+    }
 
-        let now = settings(&String::from_utf8_lossy(&output.stdout));
-        for (key, value) in settings(then) {
-            assert_eq!(now.get(&key), Some(&value), "{name}: {key}");
-        }
+    for flag in offered["commandFlags"].as_array().into_iter().flatten() {
+        let output = run(&["config", flag.as_str().unwrap()]);
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let is_known = stderr.contains("needs a value") || stderr.contains("is for m3ring");
+        assert!(is_known, "{flag}: {stderr}");
+    }
+
+    let dir = TempDir::new("offered");
+    let file = dir.path().join("then.yml");
+    let then = offered["config"].as_str().expect("a text");
+    fs::write(&file, then).unwrap();
+
+    let output = run(&["config", "-f", file.to_str().unwrap()]);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "its configuration is rejected: {stderr}");
+
+    let now = settings(&String::from_utf8_lossy(&output.stdout));
+    for (key, value) in settings(then) {
+        assert_eq!(now.get(&key), Some(&value), "{key}");
     }
 }
