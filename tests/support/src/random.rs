@@ -1,14 +1,13 @@
 //! Reproducible random numbers: splitmix64 (Steele, Lea, Flood 2014).
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 #[cfg(test)]
 mod tests;
 
 /// A random generator. The same seed gives the same numbers.
 ///
-/// A generator that is made for a test takes its seed from the variable `SEED` and prints it, so
-/// that a failure can be repeated.
+/// A generator that is made for a test has a fixed seed, so that the test passes for everyone or for
+/// no one. The variable `SEED` replaces it. The seed is printed, by which `.ci/each-test` finds the
+/// tests that it runs again with new seeds.
 #[derive(Clone, Debug)]
 pub struct Random {
     seed: u64,
@@ -16,14 +15,12 @@ pub struct Random {
 }
 
 impl Random {
-    /// A generator for the test `test`. Without `SEED` every run is another one.
-    #[expect(clippy::disallowed_methods, reason = "every run of a test wants another seed")]
+    /// A generator for the test `test`.
     pub fn new(test: &str) -> Self {
-        let clock = SystemTime::now().duration_since(UNIX_EPOCH);
-        Self::or_seed(test, clock.map_or(0, |since| since.as_nanos() as u64))
+        Self::or_seed(test, 1)
     }
 
-    /// A generator for the test `test`. Without `SEED` every run is the same one.
+    /// A generator for the test `test`, whose seed is `default` unless `SEED` is set.
     pub fn or_seed(test: &str, default: u64) -> Self {
         let seed = crate::setting("SEED", default);
         println!("{test}: SEED={seed}");

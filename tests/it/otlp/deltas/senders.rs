@@ -14,6 +14,8 @@ const EQUAL_FUNCTIONS: [&str; 7] =
     ["rate", "irate", "delta", "idelta", "deriv", "changes", "resets"];
 /// Graphs cover the middle of the hour, where the cumulative counters neither begin nor end.
 const GRAPH_MS: (i64, i64) = (20 * MINUTE_MS, 50 * MINUTE_MS);
+/// A service has its first event by then. Without one it would have no series of deltas to compare.
+const FIRST_EVENT_MS_MAX: i64 = 35 * MINUTE_MS;
 
 /// How the replicas of a service export. Their resources are equal.
 #[derive(Clone, Copy, Debug)]
@@ -53,6 +55,7 @@ impl Service {
                 let count = match self.busy_percent {
                     None => self.interval_ms / 1000,
                     Some(percent) if random.below(100) < percent => 1 + random.below(3_i64),
+                    Some(_) if events == 0 && time_ms - begin_ms >= FIRST_EVENT_MS_MAX => 1,
                     Some(_) => 0,
                 };
                 if self.restarts && random.below(40) == 0 {
