@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 #[derive(Clone, Copy, Debug)]
@@ -22,14 +22,14 @@ pub(super) fn record(cause: Cause, why: &str) {
         Cause::Missing => "SKIPPED",
         Cause::Machine => "SKIPPED ON THIS MACHINE",
     };
-    let test = test_name();
+    // Tests of different crates may have the same name.
+    let package = std::env::var("CARGO_PKG_NAME").map(|name| name + " ").unwrap_or_default();
+    let test = package + &test_name();
     let why = why.split_whitespace().collect::<Vec<_>>().join(" ");
 
     // The test harness captures `eprintln!`, but not this.
     let _ = std::io::stderr().write_all(format!("{mark}: {why} ({test})\n").as_bytes());
-    if let Some(path) = file_of_run() {
-        append(&path, &format!("{why}\t{test}\n"));
-    }
+    append(&file_of_run(), &format!("{why}\t{test}\n"));
 }
 
 /// Adds the calling test to the file `M3RING_OUTSIDE_USERS`, if that is set. `.ci/run` runs these
@@ -45,12 +45,16 @@ pub(super) fn record_use() {
 
 /// What the tests of this `cargo test` have skipped so far, and why. Clears the record.
 pub fn summary() -> String {
-    let take = |path: PathBuf| {
-        let lines = std::fs::read_to_string(&path).ok()?;
-        let _ = std::fs::remove_file(path);
-        Some(lines)
-    };
-    summarize(&file_of_run().and_then(take).unwrap_or_default())
+    let path = file_of_run();
+    let taken = std::fs::read_to_string(&path).and_then(|lines| {
+        std::fs::remove_file(&path)?;
+        Ok(lines)
+    });
+    match taken {
+        Ok(lines) => summarize(&lines),
+        Err(error) if error.kind() == ErrorKind::NotFound => summarize(""),
+        Err(error) => panic!("{}: {error}", path.display()),
+    }
 }
 
 pub(super) fn summarize(lines: &str) -> String {
@@ -79,13 +83,15 @@ fn test_name() -> String {
     std::thread::current().name().unwrap_or("a thread of another test").to_owned()
 }
 
-/// A file beside the test program, named after the parent process. Process ids are reused, so the
-/// name also has the parent's start time, which is field 22 of proc(5).
-fn file_of_run() -> Option<PathBuf> {
+/// A file that all test programs of a `cargo test` find, wherever Cargo has put them. It is named
+/// after the parent process. Process ids are reused, so the name also has the parent's start time,
+/// which is field 22 of proc(5).
+fn file_of_run() -> PathBuf {
     let parent = std::os::unix::process::parent_id();
     let stat = std::fs::read_to_string(format!("/proc/{parent}/stat")).unwrap_or_default();
-    let started = stat.rsplit(')').next()?.split_whitespace().nth(19).unwrap_or_default();
-    Some(std::env::current_exe().ok()?.with_file_name(format!("skipped-{parent}-{started}")))
+    let after_name = stat.rsplit(')').next().unwrap_or_default();
+    let started = after_name.split_whitespace().nth(19).unwrap_or_default();
+    std::env::temp_dir().join(format!("m3ring-skipped-{parent}-{started}"))
 }
 
 /// Appends with a single write, so that lines of concurrent tests do not mix.
