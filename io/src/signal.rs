@@ -21,24 +21,38 @@ pub enum StopSignal {
     Interrupt,
 }
 
-/// Resolves at the next SIGTERM or SIGINT. After that the next such signal kills the process as
-/// usual, so a stop that hangs can be ended.
-pub async fn terminate() -> io::Result<StopSignal> {
-    #[cfg(debug_assertions)]
-    if let Some(world) = crate::sim::current() {
-        world.terminated().await;
-        return Ok(StopSignal::Terminate);
-    }
+type Wait = Pin<Box<dyn Future<Output = io::Result<()>>>>;
 
-    let term = compio::signal::unix::signal(libc::SIGTERM);
-    let int = compio::signal::unix::signal(libc::SIGINT);
-    match race(term, int).await {
-        Either::Left(done) => done.map(|()| StopSignal::Terminate),
-        Either::Right(done) => done.map(|()| StopSignal::Interrupt),
-    }
+/// Receives one SIGTERM or SIGINT, also if it arrives before [`StopSignals::first`] is awaited.
+pub struct StopSignals {
+    terminate: Wait,
+    interrupt: Wait,
 }
 
-type Wait = Pin<Box<dyn Future<Output = io::Result<()>>>>;
+impl StopSignals {
+    /// Listens from now on.
+    pub fn new() -> io::Result<Self> {
+        #[cfg(debug_assertions)]
+        if let Some(world) = crate::sim::current() {
+            let terminate = Box::pin(async move {
+                world.terminated().await;
+                Ok(())
+            });
+            return Ok(Self { terminate, interrupt: Box::pin(std::future::pending()) });
+        }
+
+        Ok(Self { terminate: listen(libc::SIGTERM)?, interrupt: listen(libc::SIGINT)? })
+    }
+
+    /// Resolves at the first signal. After that the next one kills the process as usual, so a stop
+    /// that hangs can be ended.
+    pub async fn first(self) -> io::Result<StopSignal> {
+        match race(self.terminate, self.interrupt).await {
+            Either::Left(done) => done.map(|()| StopSignal::Terminate),
+            Either::Right(done) => done.map(|()| StopSignal::Interrupt),
+        }
+    }
+}
 
 /// Receives SIGHUP repeatedly. From [`Hangups::new`] on, until it is dropped, SIGHUP does not end
 /// the process.
@@ -51,25 +65,31 @@ pub struct Hangups {
 impl Hangups {
     /// Listens from now on.
     pub fn new() -> io::Result<Self> {
-        Ok(Hangups { _keep: listen()?, next: listen()? })
+        Ok(Hangups { _keep: listen(libc::SIGHUP)?, next: listen(libc::SIGHUP)? })
     }
 
     /// Resolves at the first SIGHUP after the last call resolved; several in between count as one.
     pub async fn next(&mut self) -> io::Result<()> {
         poll_fn(|cx| self.next.as_mut().poll(cx)).await?;
-        self.next = listen()?;
+        self.next = listen(libc::SIGHUP)?;
         Ok(())
     }
 }
 
 /// Creates a listener that is active at once, not only when it is first awaited.
-fn listen() -> io::Result<Wait> {
-    let mut wait: Wait = Box::pin(compio::signal::unix::signal(libc::SIGHUP));
+fn listen(signal: libc::c_int) -> io::Result<Wait> {
+    let mut wait: Wait = Box::pin(compio::signal::unix::signal(signal));
     match wait.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Pending => Ok(wait),
         Poll::Ready(Err(error)) => Err(error),
         // The signal arrived during this call; the next await returns it.
         Poll::Ready(Ok(())) => Ok(Box::pin(async { Ok(()) })),
+    }
+}
+
+impl fmt::Debug for StopSignals {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("StopSignals")
     }
 }
 

@@ -44,6 +44,8 @@ pub(super) enum StartError {
     Closing,
     #[error("core {0} began with the message {1:?}, not a catalog")]
     UnexpectedMessage(CoreId, &'static str),
+    #[error("cannot listen for stop signals: {0}")]
+    Signals(io::Error),
     #[error("core {0} cannot list the block files: {1}")]
     ListBlocks(CoreId, io::Error),
     #[error(

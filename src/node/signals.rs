@@ -4,6 +4,7 @@ use m3_config::Config;
 use m3_dbnode::DbNode;
 use m3_http::api::ruler::{RulerAction, RulerCall};
 use m3_io::mesh::Port;
+use m3_io::signal::{Hangups, StopSignals};
 use m3_io::{CoreId, spawn, time};
 use m3_metric::Tenant;
 use m3_state::message::NodeMessage;
@@ -23,9 +24,9 @@ const FLUSH_WAIT_MAX: Duration = Duration::from_secs(8);
 /// 4. Flushes the rest if that is worthwhile, and closes the logs.
 ///
 /// Each step ends on all cores before the next begins, because a write may involve two cores.
-pub(super) fn stop_all(port: Rc<Port<NodeMessage>>, node: Rc<DbNode>) {
+pub(super) fn stop_all(signals: StopSignals, port: Rc<Port<NodeMessage>>, node: Rc<DbNode>) {
     spawn(async move {
-        match m3_io::signal::terminate().await {
+        match signals.first().await {
             Ok(signal) => tracing::info!(?signal, "stopping"),
             Err(error) => tracing::error!(%error, "cannot wait for signals: stopping"),
         }
@@ -59,7 +60,7 @@ pub(super) fn stop_all(port: Rc<Port<NodeMessage>>, node: Rc<DbNode>) {
 /// start. SIGHUP never stops the node, since a closing terminal sends it too.
 pub(super) fn reload_on_hangups(port: Rc<Port<NodeMessage>>, config: &Config) {
     let has_rules = !config.ruler.files().is_empty() || config.operator.file.is_some();
-    let mut hangups = match m3_io::signal::Hangups::new() {
+    let mut hangups = match Hangups::new() {
         Ok(hangups) => hangups,
         Err(error) => return tracing::error!(%error, "cannot ignore SIGHUP: it ends the node"),
     };

@@ -20,6 +20,7 @@ use m3_dbnode::catalog::Catalog;
 use m3_dbnode::snapshots;
 use m3_dbnode::storage::{DbNode, FlushSetup};
 use m3_io::idle::{Helper, Priority};
+use m3_io::signal::StopSignals;
 use m3_io::{CoreId, PendingReply, ReplyTo, file, oneshot, time};
 use m3_shard::BlockListing;
 use m3_shard::CoreStore;
@@ -42,6 +43,8 @@ pub(super) struct StartedCore {
     pub(super) node: DbNode,
     /// The KV; only on core 0.
     pub(super) control_plane: Option<ControlPlane>,
+    /// Only on core 0.
+    pub(super) stop_signals: Option<StopSignals>,
     pub(super) replay: Replay,
     /// The number of missing files; core 0 checks for the whole node.
     pub(super) missing: u64,
@@ -113,6 +116,8 @@ async fn lead(plan: &CorePlan, defers: bool) -> Result<StartedCore, StartError> 
         tracing::warn!(%error, "registers of an earlier run are left");
     }
 
+    // Until now a signal ends the process at once, which it must not once a core serves.
+    let stop_signals = StopSignals::new().map_err(StartError::Signals)?;
     for core in followers(plan) {
         let serve = NodeMessage::Serve(control_plane.view());
         plan.port.send(core, serve).await.map_err(|_| StartError::Closed)?;
@@ -123,6 +128,7 @@ async fn lead(plan: &CorePlan, defers: bool) -> Result<StartedCore, StartError> 
     Ok(StartedCore {
         node,
         control_plane: Some(control_plane),
+        stop_signals: Some(stop_signals),
         replay,
         missing,
         view,
@@ -136,7 +142,15 @@ async fn follow(id: CoreId, plan: &CorePlan, defers: bool) -> Result<StartedCore
     reply_to.send(());
     let (view, early) = wait_for_serve(plan).await?;
     let (node, replay) = open(plan, prepared, catalog).await?;
-    Ok(StartedCore { node, control_plane: None, replay, missing: 0, view, early })
+    Ok(StartedCore {
+        node,
+        control_plane: None,
+        stop_signals: None,
+        replay,
+        missing: 0,
+        view,
+        early,
+    })
 }
 
 /// All cores but core 0.

@@ -137,7 +137,8 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
         }
 
         first_core::watch_files(&core, worker.access.clone());
-        signals::stop_all(Rc::clone(&core.port), Rc::clone(&core.node));
+        let stop_signals = begun.stop_signals.expect("core 0 listens for signals");
+        signals::stop_all(stop_signals, Rc::clone(&core.port), Rc::clone(&core.node));
         signals::reload_on_hangups(Rc::clone(&core.port), &plan.shared.settings.config);
     }
     worker.serve(begun.early, begun.replay, &plan.listing).await

@@ -3,7 +3,7 @@
 use crate::crash::core_lists;
 use crate::harness::{
     Node, PATIENCE, Random, STOP_MAX, STOP_TAKES, TempDir, now_ms, numbered_body, parse_exposition,
-    until, varied_body, wait_until, write_body,
+    peer, until, varied_body, wait_until, write_body,
 };
 use crate::ledger::{LastResponse, Ledger, Writer, under_load};
 use crate::limits::start_with;
@@ -296,4 +296,18 @@ fn a_stop_waits_for_a_request_as_long_as_it_is_told_to() {
     let mut response = String::new();
     stream.read_to_string(&mut response).unwrap();
     assert!(response.contains("HTTP/1.1 204"), "{response}");
+}
+
+/// Each change of a signal's handler is delayed, as if its thread had to wait for a CPU.
+#[test]
+fn a_node_that_has_just_begun_to_serve_stops_in_order() {
+    let Some(strace) = peer("strace") else { return };
+    let delay = "--inject=rt_sigaction:delay_enter=200ms";
+    // With `-D` the node remains the child of this process.
+    let through = [strace.to_str().unwrap(), "-D", "-f", "-o", "/dev/null", delay];
+    let dir = Arc::new(TempDir::new("early-signal"));
+    let mut node = Node::try_start_through(&through, &dir, &["--cores", "0,1"]).unwrap();
+
+    assert!(node.terminate().0.success());
+    assert!(node.stderr().contains("stopping"), "{}", node.stderr());
 }

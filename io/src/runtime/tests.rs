@@ -387,15 +387,14 @@ fn sigterm_is_seen_once_and_the_cores_end_in_order() {
                     drop(pass);
                 });
 
-                let stop = spawn_join(crate::signal::terminate());
-                yield_now().await;
+                let stop = crate::signal::StopSignals::new().unwrap();
 
                 let pid = std::process::id().to_string();
                 let kill =
                     std::process::Command::new("sh").args(["-c", "kill -TERM $0", &pid]).status();
                 assert!(kill.unwrap().success());
 
-                eprintln!("stopping on {:?}", stop.await.unwrap());
+                eprintln!("stopping on {:?}", stop.first().await.unwrap());
                 gate.close();
                 gate.drained().await;
                 eprintln!("stopped");

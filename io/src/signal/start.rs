@@ -5,7 +5,7 @@
 const TEXT: &[u8] = b"m3ring: received a stop signal during startup\n";
 
 /// Makes SIGTERM and SIGINT exit the process with status 0 as soon as the log is written, until
-/// [`terminate`](super::terminate) is awaited. SIGHUP is ignored, and so are SIGUSR1 and SIGUSR2,
+/// [`StopSignals`](super::StopSignals) listens. SIGHUP is ignored, and so are SIGUSR1 and SIGUSR2,
 /// which scripts for log rotation send.
 ///
 /// Otherwise the first process of a container would miss a stop signal while it replays a long
