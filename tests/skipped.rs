@@ -5,9 +5,9 @@
 #![allow(clippy::print_stdout, reason = "the list is this program's output")]
 
 const LEFT_OUT: &str = "\
-Left out: the system tests, named above as `ignored, system`. They are the fault schedules, most
-real clusters and sites, hostile clients, and the long simulations and model checks.
-.ci/run runs them all. For some of them: cargo test --test it -- --include-ignored cluster::moves";
+Left out: the system tests, named above as `ignored, system` and `ignored, long`. They are the fault
+schedules, most real clusters and sites, hostile clients, and the long simulations and model checks.
+.ci/run --all runs them. For some of them: cargo test --test it -- --include-ignored cluster::moves";
 
 fn main() {
     if !std::env::args().any(|arg| arg == "--list") {

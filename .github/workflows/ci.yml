@@ -1,4 +1,5 @@
-# The steps of .ci/run as parallel jobs. Checks that need the shared test data are listed at the end of each job's log.
+# The steps of .ci/run as parallel jobs: with --all for main, and without it for a pull request.
+# Checks that need the shared test data are listed at the end of each job's log.
 name: CI
 
 on:
@@ -30,9 +31,9 @@ jobs:
           - name: lints
             steps: lints clippy
           - name: tests
-            steps: build tests tests_in_a_bare_clone
+            steps: build tests list_of_skipped_tests tests_in_a_bare_clone
           - name: simulators
-            steps: build simulator simulator_of_clusters simulator_of_sites simulator_of_buckets simulator_of_overload simulator_of_pages
+            steps: build simulator
           - name: tools
             steps: build tests_of_tools load_generator web_ui packages
     steps:
@@ -51,7 +52,7 @@ jobs:
         with:
           key: ${{ matrix.name }}
       - name: Run ${{ matrix.steps }}
-        run: .ci/run install ${{ matrix.steps }}
+        run: .ci/run ${{ github.event_name == 'push' && '--all' || '' }} install ${{ matrix.steps }}
       - uses: actions/upload-artifact@v4
         if: failure()
         with:

@@ -156,7 +156,7 @@ fn write_and_find(mut clients: [Client; 3]) {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn ready_waits_for_a_placement_that_the_node_has_not_heard_of() {
     let Some((etcd, specs)) = prepare() else { return };
     let nodes = specs.each_ref().map(|spec| Some(spec.start()));
@@ -313,7 +313,7 @@ fn requests_without_a_quorum_are_rejected_or_warn() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn levels_can_be_set_at_run_time() {
     let Some(mut three) = TestCluster::start(3) else { return };
     let set = |client: &mut Client, value: &str| {

@@ -1,7 +1,7 @@
 //! `kill -9` under load, repeatedly on one directory: nothing acknowledged is lost, and nothing
 //! appears that was never sent.
 //!
-//! `M3RING_CRASH_CYCLES` sets the number of rounds (default 50).
+//! `M3RING_CRASH_CYCLES` sets the number of rounds of the long test (default 50).
 
 use crate::harness::{Node, Random, STOP_MAX, TempDir, parse_exposition, setting, spawn};
 use crate::ledger::{LastResponse, Ledger, Writer, under_load};
@@ -27,10 +27,20 @@ pub fn core_lists() -> (String, String) {
     (list(1), list(2))
 }
 
+/// Twelve cycles have each combination of driver and cores.
 #[test]
 #[ignore = "system"]
+fn kill_minus_nine_loses_nothing_with_any_driver_and_cores() {
+    kill_under_load(12);
+}
+
+#[test]
+#[ignore = "long"]
 fn kill_minus_nine_loses_nothing_that_was_acknowledged() {
-    let cycles = setting("M3RING_CRASH_CYCLES", 50);
+    kill_under_load(setting("M3RING_CRASH_CYCLES", 50));
+}
+
+fn kill_under_load(cycles: u64) {
     let mut random = Random::new("kill_minus_nine");
     let dir = Arc::new(TempDir::new("crash"));
     let (one, two) = core_lists();

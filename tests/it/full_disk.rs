@@ -67,7 +67,7 @@ fn fill_under_load(
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_full_disk_costs_nothing_that_was_acknowledged_and_ends_by_itself() {
     let (one, two) = core_lists();
     let mut random = Random::new("a_full_disk");

@@ -315,12 +315,13 @@ pub fn program() -> String {
 }
 
 /// Replaces each number after `--cores`, an index into the CPUs that this process may use, by that
-/// CPU's id. Each call counts from a different CPU, since otherwise the nodes of all tests would be
-/// pinned to the first CPU.
+/// CPU's id. Each call and each process counts from a different CPU, since otherwise the nodes of
+/// all tests would be pinned to the first CPU.
 fn on_this_machine(args: &[&str]) -> Vec<String> {
     static STARTS: AtomicUsize = AtomicUsize::new(0);
     let mut cpus = m3_io::runtime::affinity();
-    let first = STARTS.fetch_add(1, Ordering::Relaxed) % cpus.len();
+    let start = STARTS.fetch_add(1, Ordering::Relaxed) + std::process::id() as usize;
+    let first = start % cpus.len();
     cpus.rotate_left(first);
 
     let cpu = |ordinal: &str| {

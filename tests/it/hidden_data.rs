@@ -225,7 +225,7 @@ fn the_commit_log_of_a_deleted_namespace_is_not_corrupt() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn hidden_files_are_freed_after_the_grace_period() {
     let args = ["--cores", "0,1", "--blocks.freeAfter", "1s"];
     let mut node = Node::start(&[&args[..], &FLUSH].concat());

@@ -24,7 +24,7 @@ fn is_complete(counter: &Counter, client: &mut Client, last: u64) -> bool {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_copy_of_a_running_node_is_complete_or_reports_what_it_lacks() {
     let node = Node::start(&flushing("0"));
     let data = node.dir().path().join("data");

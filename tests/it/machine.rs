@@ -104,7 +104,7 @@ fn with_long_log() -> Arc<TempDir> {
 
 /// The first node is stopped after it has its ports and before it listens, while it reads its log.
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_port_is_taken_from_the_first_moment_of_a_start() {
     let dir = with_long_log();
     let free = free_addr().to_string();

@@ -27,7 +27,7 @@ const RANKED: [&str; 4] = ["topk(", "topk (", "bottomk(", "bottomk ("];
 const PREFIXES: [&str; 2] = ["", "/prometheus"];
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn recorded_by_prometheus() {
     let Some((series, responses)) = records() else { return };
     let records: Vec<Value> =

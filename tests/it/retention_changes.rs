@@ -402,7 +402,7 @@ fn a_flag_takes_precedence_over_the_configuration_in_a_dry_run() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn windows_stay_visible_after_their_rule_is_extended_or_removed() {
     let mut node = Node::start(&["--cores", "0,1"]);
     let config = |rules: Value| {
@@ -488,7 +488,7 @@ fn alerts_of_retention() -> Vec<&'static str> {
 
 /// The node restarts once a day, by a clock that is ahead.
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn samples_that_expire_every_day_are_no_problem_and_fire_no_alert() {
     const LAST_DAY: i64 = 5;
     let Some(faketime) = peer("faketime") else { return };

@@ -134,7 +134,7 @@ fn a_change_that_hides_most_bytes_waits_for_force_and_then_empties_the_result_ca
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn the_dry_run_predicts_the_bytes_that_are_freed_with_another_number_of_cores() {
     let mut node = Node::start(&flushing("0"));
     write(&node, "other", &[10]);
@@ -164,7 +164,7 @@ fn the_dry_run_predicts_the_bytes_that_are_freed_with_another_number_of_cores() 
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn raw_samples_stay_until_a_backfill_has_computed_their_windows() {
     let mut node = Node::start(&flushing("0"));
     let start_ms = (now_ms() / DAY_MS - 4) * DAY_MS;

@@ -79,7 +79,7 @@ fn copied(from: &Path) -> Arc<TempDir> {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_snapshot_under_load_has_what_was_acknowledged_before_and_nothing_later() {
     let rounds = setting("M3RING_SNAPSHOT_ROUNDS", 20);
     let mut random = Random::new("snapshot_under_load");

@@ -143,7 +143,7 @@ fn results_are_those_of_all_samples_under_late_writes_and_deletions() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn results_are_those_of_all_samples_on_replicas_that_differ() {
     let mut random = Random::new("results_are_those_of_all_samples_on_replicas");
     let Some((etcd, specs)) = prepare() else { return };

@@ -562,11 +562,31 @@ fn crates_that_are_not_tested_have_no_tests() {
     none(&broken);
 }
 
+/// The short gate leaves out the long tests, so each area that has some needs other tests too. An
+/// area is a module of `tests/it` or `tests/sim`, or one of `tests/it/cluster`.
+#[test]
+fn every_area_has_a_test_in_the_short_gate() {
+    let mut short_by_area: BTreeMap<PathBuf, usize> = BTreeMap::new();
+    for (path, text) in files("rs") {
+        let long = text.matches("#[ignore = \"long\"]").count();
+        let tests = text.matches("#[test]").count();
+        if tests > 0 && (path.starts_with("tests/it") || path.starts_with("tests/sim")) {
+            let depth = if path.starts_with("tests/it/cluster") { 4 } else { 3 };
+            let area = PathBuf::from_iter(path.iter().take(depth)).with_extension("");
+            *short_by_area.entry(area).or_default() += tests - long;
+        }
+    }
+
+    assert!(short_by_area.contains_key(Path::new("tests/it/cluster/moves")));
+    short_by_area.retain(|_, short| *short == 0);
+    none(&Vec::from_iter(short_by_area.keys().map(|area| format!("{}: all long", area.display()))));
+}
+
 #[test]
 fn the_workflow_has_every_step_of_the_gate() {
     let gate = fs::read_to_string(root().join(".ci/run")).unwrap();
     let workflow = fs::read_to_string(root().join(".github/workflows/ci.yml")).unwrap();
-    let started = gate.lines().filter_map(|line| line.strip_prefix("  start "));
+    let started = gate.lines().filter_map(|line| line.trim_start().strip_prefix("start "));
     let steps =
         started.flat_map(str::split_whitespace).filter(|word| !word.starts_with(['-', '"']));
     let mut steps = Vec::from_iter(steps.map(str::to_owned));

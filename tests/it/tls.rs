@@ -220,7 +220,7 @@ fn beside(name: &str, client: &Client, node: &Node, attack: impl FnOnce(&AtomicU
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn handshakes_that_never_end_keep_nobody_out() {
     let dir = Arc::new(TempDir::new("tls"));
     certify(&dir);

@@ -86,7 +86,7 @@ fn windows(node: &Node, name: &str) -> Windows {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn windows_are_right_after_kill_minus_nine() {
     let mut random = Random::new("windows");
     let mut node = start_with(RULES, &FLUSH);

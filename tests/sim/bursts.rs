@@ -230,7 +230,7 @@ fn a_burst_of_usual_series_stays_within_the_limit() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_burst_on_several_workers_stays_within_the_limit() {
     survive(Burst { cores: 4, ..USUAL });
 }
@@ -339,7 +339,7 @@ const AGGREGATED: &str = r#"{"name":"rollups","options":{
     "resolutionDuration":"10s","downsampleOptions":{"all":false}}}]}}}"#;
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_burst_is_downsampled_and_the_node_recovers() {
     const FILE: &str = "coordinator: {downsample: {rules: {rollupRules: [{name: total, \
         filter: '__name__:burst', storagePolicies: [{resolution: 10s, retention: 48h}], \
@@ -450,7 +450,7 @@ async fn receive_writes() {
 /// Forwarding reads and sends the stored samples one time window after another. Here one window has
 /// all samples of the burst, whose labels do not all fit into memory.
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_burst_is_forwarded_and_compared_within_the_limit() {
     const FILE: &str = "coordinator: {writeForwarding: {promRemoteWrite: \
                         {targets: [{url: 'http://127.0.0.1:9090/write'}]}}}";

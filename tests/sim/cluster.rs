@@ -4,7 +4,7 @@ use m3_sim::Event;
 use m3_sim::cluster::{catch_up_after_idling, count_requests, run, run_with_site};
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_seed_of_a_cluster_is_the_same_run_each_time() {
     let held = |seed| run(seed).unwrap_or_else(|failure| panic!("{failure}"));
     // A run must acknowledge and compare enough samples, since a cluster that rejects everything

@@ -211,7 +211,7 @@ fn walk(scenarios: Vec<Scenario>) {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn the_largest_writes_are_bounded() {
     walk(writes::scenarios());
 }
@@ -229,7 +229,7 @@ fn the_largest_reads_are_bounded() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn the_largest_admin_requests_are_bounded() {
     walk(admin::scenarios());
 }

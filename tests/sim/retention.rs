@@ -4,7 +4,7 @@ use m3_sim::cluster::{run_deltas, run_retention};
 use m3_sim::{Event, Summary, run_seeds};
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn retention_rules_hold_among_deletions_moves_restores_and_wrong_clocks() {
     let Summary { report, failure, .. } = run_seeds(0..12, 2, run_retention);
     if let Some(failure) = failure {
@@ -36,7 +36,7 @@ fn freed_series_do_not_return_with_a_power_failure() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn deltas_count_once_with_downsampling_moves_a_bucket_and_another_site() {
     let Summary { report, failure, .. } = run_seeds(5..13, 2, run_deltas);
     if let Some(failure) = failure {

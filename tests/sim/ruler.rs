@@ -18,7 +18,7 @@ fn alerts_and_recorded_series_continue_over_20_kills_of_leaders() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn alerts_and_recorded_series_continue_over_20_kills_while_etcd_is_down() {
     assert_eq!(play(RulerScenario::LeadersKilledWithoutEtcd).count(Event::RulerFailover), 20);
 }

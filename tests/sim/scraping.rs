@@ -4,7 +4,7 @@ use m3_sim::cluster::run_scraping;
 use m3_sim::{Event, Summary, run_seeds};
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn no_fault_of_a_cluster_shows_in_the_series_of_its_targets() {
     let Summary { report, failure, .. } = run_seeds(0..6, 2, run_scraping);
     if let Some(failure) = failure {

@@ -347,7 +347,7 @@ fn a_tenant_cannot_reach_the_data_of_another() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn no_header_widens_what_a_user_may_read_or_write() {
     walk_endpoints(Random::new("tenants with users"), || with_users(&WITH_HEADER));
 
@@ -361,7 +361,7 @@ fn no_header_widens_what_a_user_may_read_or_write() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_tenant_that_a_proxy_names_cannot_reach_the_data_of_another() {
     walk_endpoints(Random::new("tenants by header"), || {
         let proxy = user("proxy", "rights: [read, write, admin]");

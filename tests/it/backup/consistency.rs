@@ -141,7 +141,7 @@ fn names(to: &Path) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_backup_is_consistent_whatever_is_killed() {
     let rounds = setting("M3RING_BACKUP_ROUNDS", 20);
     let mut random = Random::new("a_backup_has_one_moment");

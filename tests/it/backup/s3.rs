@@ -101,7 +101,7 @@ fn backups_are_kept_in_a_real_s3_server() {
 /// The server now and then responds 500, or closes the connection before or after it has executed
 /// the request, or in the middle of a response. No request fails more often than it is retried.
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_server_that_fails_now_and_then_loses_nothing() {
     let (node, expected) = stopped(300);
     let data = node.path().join("data");

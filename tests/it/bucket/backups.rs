@@ -109,7 +109,7 @@ fn assert_warns_of_a_part(node: &Node, all: &Samples) {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_claim_keeps_the_objects_of_a_backup_and_of_its_restore() {
     let Some(mut site) = Site::start("a_claim_keeps_the_objects") else { return };
     site.samples.assert_served(&mut site.node.client());
@@ -212,7 +212,7 @@ fn a_backup_with_objects_is_restored_without_the_bucket() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_restore_gives_only_the_shards_of_a_stub() {
     let Some(mut site) = Site::start("only_the_shards_of_a_stub") else { return };
     site.node.terminate();
@@ -241,7 +241,7 @@ fn a_restore_gives_only_the_shards_of_a_stub() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn marked_objects_are_copied() {
     let Some(mut site) = Site::start("marked_objects_are_copied") else { return };
     site.node.terminate();
@@ -266,7 +266,7 @@ fn marked_objects_are_copied() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_missing_object_is_named() {
     let Some(mut site) = Site::start("a_missing_object_is_named") else { return };
     site.node.terminate();
@@ -299,7 +299,7 @@ fn a_missing_object_is_named() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn no_failure_leaves_a_claim_for_good() {
     let Some(mut site) = Site::start("no_failure_leaves_a_claim") else { return };
     site.node.terminate();
@@ -348,7 +348,7 @@ fn no_failure_leaves_a_claim_for_good() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn scheduled_backups_claim_or_copy() {
     let Some(mut site) = Site::start("scheduled_backups_claim_or_copy") else { return };
     let objects = total(&mut site.node.client(), "objects") as usize;
@@ -381,7 +381,7 @@ fn a_scheduled_backup_that_lacks_an_object_counts_as_a_failure() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_node_restored_with_its_objects_lacks_nothing_and_is_a_candidate_for_a_recovery() {
     let Some(mut site) = Site::start("a_node_restored_with_its_objects") else { return };
     let store = status(&mut site.node.client())["store"].take();
@@ -409,7 +409,7 @@ fn a_node_restored_with_its_objects_lacks_nothing_and_is_a_candidate_for_a_recov
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_restore_looks_for_the_objects_where_they_have_moved() {
     let Some(mut site) = Site::start("a_restore_looks_for_the_objects") else { return };
     site.backup(&[]).good();
@@ -427,7 +427,7 @@ fn a_restore_looks_for_the_objects_where_they_have_moved() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn verify_and_remove_follow_a_bucket_that_has_moved() {
     let Some(mut site) = Site::start("verify_and_remove_follow_a_bucket") else { return };
     site.node.terminate();
@@ -454,7 +454,7 @@ fn verify_and_remove_follow_a_bucket_that_has_moved() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_prune_keeps_the_last_copy_of_an_object_that_the_bucket_lacks() {
     let Some(mut site) = Site::start("a_prune_keeps_the_last_copy") else { return };
     site.node.terminate();
@@ -473,7 +473,7 @@ fn a_prune_keeps_the_last_copy_of_an_object_that_the_bucket_lacks() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_prune_keeps_the_last_backup_from_before_the_upload_of_a_lost_object() {
     let Some(mut site) = Site::start("a_prune_keeps_the_last_backup") else { return };
     let objects = site.storage.list("objects");

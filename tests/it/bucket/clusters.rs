@@ -80,7 +80,7 @@ fn replicas_share_one_copy_which_outlives_all_disks_and_etcd() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_cluster_that_comes_back_empty_tells_of_its_history() {
     let Some((etcd, mut specs)) = prepare_many::<1>() else { return };
     let Some(storage) = Storage::minio() else { return };

@@ -27,7 +27,7 @@ fn attached(storage: &Storage, id: &str) -> Node {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_node_that_comes_back_empty_tells_of_its_history() {
     let Some(storage) = Storage::minio() else { return };
     let (mut node, samples) = uploaded(&storage, &[], &mut Random::new("comes_back_empty"));
@@ -56,7 +56,7 @@ fn a_node_that_comes_back_empty_tells_of_its_history() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_node_that_has_lost_its_commit_log_and_a_stub_says_so() {
     let Some(storage) = Storage::minio() else { return };
     let (mut node, _) = uploaded(&storage, &["--cores", "0,1"], &mut Random::new("lost_log"));
@@ -74,7 +74,7 @@ fn a_node_that_has_lost_its_commit_log_and_a_stub_says_so() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn another_storage_with_the_same_url_gets_no_object() {
     let Some((right, wrong)) = Storage::minio().zip(Storage::minio()) else { return };
     let mut random = Random::new("another_storage");
@@ -106,7 +106,7 @@ fn another_storage_with_the_same_url_gets_no_object() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_running_node_uploads_nothing_once_its_endpoint_leads_to_an_empty_storage() {
     let Some(storage) = Storage::minio() else { return };
     let mut random = Random::new("an_empty_storage");
@@ -141,7 +141,7 @@ fn a_rehearsal_of_a_recovery_does_not_stand_in_for_the_original() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn erased_samples_leave_the_store_of_a_former_standalone_node() {
     let Some((etcd, mut specs)) = prepare() else { return };
     let Some(storage) = Storage::minio() else { return };

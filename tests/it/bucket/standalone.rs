@@ -114,7 +114,7 @@ fn samples_go_to_the_bucket_and_back(storage: &Storage, mut random: Random) {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn samples_go_to_seaweedfs_and_back() {
     let Some(storage) = Storage::seaweedfs() else { return };
     samples_go_to_the_bucket_and_back(&storage, Random::new("samples_go_to_seaweedfs"));
@@ -128,7 +128,7 @@ fn samples_go_to_minio_and_back() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn the_cache_gives_way_to_blocks_within_a_size_limit() {
     let Some(storage) = Storage::minio() else { return };
     let mut random = Random::new("the_cache_gives_way");
@@ -147,7 +147,7 @@ fn the_cache_gives_way_to_blocks_within_a_size_limit() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn an_outage_or_a_lost_object_is_never_silent() {
     let Some(storage) = Storage::minio() else { return };
     let mut random = Random::new("an_outage_or_a_lost_object");
@@ -205,7 +205,7 @@ fn an_outage_or_a_lost_object_is_never_silent() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_wrong_prefix_gets_no_object_and_a_copied_directory_restores_its_stub() {
     let Some(storage) = Storage::minio() else { return };
     let mut random = Random::new("a_wrong_prefix");
@@ -238,7 +238,7 @@ fn a_wrong_prefix_gets_no_object_and_a_copied_directory_restores_its_stub() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn an_object_given_up_under_a_wrong_prefix_is_recovered_from_the_earlier_claim() {
     let Some(storage) = Storage::minio() else { return };
     let (mut node, samples) = uploaded(&storage, &[], &mut Random::new("an_object_given_up"));
@@ -264,7 +264,7 @@ fn an_object_given_up_under_a_wrong_prefix_is_recovered_from_the_earlier_claim()
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_query_with_too_many_requests_is_rejected() {
     let Some(storage) = Storage::minio() else { return };
     let mut random = Random::new("too_many_requests");

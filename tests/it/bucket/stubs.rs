@@ -19,7 +19,7 @@ fn a_stub_that_is_removed_under_a_node_is_restored() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_corrupt_stub_of_a_missing_object_can_be_given_up() {
     let Some(storage) = Storage::minio() else { return };
     let (mut node, _) = uploaded(&storage, &[], &mut Random::new("a_corrupt_stub"));

@@ -157,7 +157,7 @@ fn a_node_that_was_down_gets_what_it_missed_and_no_more() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_bootstrap_needs_the_samples_of_all_other_replicas() {
     let Some(mut replicas) = Replicas::start("{enabled: false}") else { return };
     for (hours, lost) in [(1, ""), (2, "commitlog")] {
@@ -245,7 +245,7 @@ fn corrupt_files_are_repaired_and_no_result_is_wrong() {
 /// The test removes block files together with the node's manifest of its files (`register`), so
 /// only the background comparison of replicas (repair) can notice that the block files are missing.
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_sweep_finds_what_was_removed_by_hand() {
     let Some(mut replicas) = Replicas::start("{checkInterval: 300ms}") else { return };
     (2..6).for_each(|hours| replicas.write("kept", replicas.block_ms(hours)));
@@ -275,7 +275,7 @@ fn a_sweep_finds_what_was_removed_by_hand() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_deletion_makes_repair_read_only_the_blocks_with_a_match() {
     let Some(mut replicas) = Replicas::start("{checkInterval: 300ms}") else { return };
     (2..6).for_each(|hours| replicas.write("kept", replicas.block_ms(hours)));
@@ -320,7 +320,7 @@ fn a_deletion_makes_repair_read_only_the_blocks_with_a_match() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn replicas_with_different_periods_agree_and_one_that_lost_its_disk_copies_their_files() {
     const REPAIR: &str = "{enabled: true, checkInterval: 1s}";
     let Some(mut replicas) = Replicas::start(REPAIR) else { return };

@@ -98,7 +98,7 @@ fn a_correction_that_a_node_missed_counts_everywhere() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn the_last_write_wins_as_on_a_standalone_node() {
     let Some(three) = TestCluster::start(3) else { return };
     let stale = f64::from_bits(0x7ff0_0000_0000_0002);
@@ -132,7 +132,7 @@ fn the_last_write_wins_as_on_a_standalone_node() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn what_is_deleted_while_a_node_is_down_does_not_come_back() {
     let Some(mut three) = TestCluster::start(3) else { return };
     let now = now_ms();
@@ -174,7 +174,7 @@ fn what_is_deleted_while_a_node_is_down_does_not_come_back() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_replica_that_has_missed_deletions_does_not_list_the_series_in_its_files() {
     let Some((etcd, specs)) = prepare() else { return };
     specs.iter().for_each(|spec| spec.configure("commitlog: {flushBytes: 64KiB}"));
@@ -213,7 +213,7 @@ fn a_replica_that_has_missed_deletions_does_not_list_the_series_in_its_files() {
 /// The node bootstraps from two peers. One peer has the samples, and the other has the tombstone
 /// that deletes them.
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_bootstrap_includes_the_deletions() {
     let Some(mut three) = TestCluster::start(3) else { return };
     let then = now_ms() - 400_000;

@@ -91,7 +91,7 @@ fn others(of: usize) -> [usize; 2] {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn windows_go_on_when_the_leader_resigns_stops_or_hangs_and_when_etcd_is_down() {
     let Some((etcd, specs)) = prepare() else { return };
     let ports = listen(&specs);

@@ -171,7 +171,7 @@ fn one_node_becomes_three_with_all_its_data() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn running_sums_continue_in_a_founded_cluster() {
     let Some((_etcd, [a, ..])) = prepare() else { return };
     let mut node = Node::start_in(&a.dir, &["--cores", "0"]);
@@ -194,7 +194,7 @@ fn running_sums_continue_in_a_founded_cluster() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn mistakes_are_explained_and_change_nothing() {
     let Some((mut etcd, [a, b, _])) = prepare() else { return };
     fails(&a, "cluster found", 1, &["has no data of a standalone node"]);
@@ -232,7 +232,7 @@ fn mistakes_are_explained_and_change_nothing() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn init_expires_no_samples_of_a_founded_cluster_by_accident() {
     let Some((_etcd, [a, b, _])) = prepare() else { return };
     let mut node = Node::start_in(&a.dir, &["--cores", "0"]);
@@ -250,7 +250,7 @@ fn init_expires_no_samples_of_a_founded_cluster_by_accident() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn init_sets_the_raw_retention_beside_an_aggregated_namespace() {
     let Some((_etcd, [a, _, _])) = prepare() else { return };
     let mut node = Node::start_in(&a.dir, &["--cores", "0"]);
@@ -271,7 +271,7 @@ fn init_sets_the_raw_retention_beside_an_aggregated_namespace() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn data_of_earlier_versions_gives_the_same_results_in_a_cluster() {
     for commit in stored::commits() {
         let Some((etcd, dir)) = Etcd::start("etcd").zip(stored::copy(&commit)) else { return };

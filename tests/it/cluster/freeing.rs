@@ -106,7 +106,7 @@ fn a_node_frees_the_shards_that_it_gave_away_and_takes_them_back() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_node_that_was_replaced_while_it_was_down_frees_everything() {
     let Some((mut cluster, now)) = start::<4>(3, 3) else { return };
     cluster.kill(2);
@@ -126,7 +126,7 @@ fn a_node_that_was_replaced_while_it_was_down_frees_everything() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_placement_that_is_created_wrongly_frees_nothing() {
     let Some((mut cluster, now)) = start::<3>(1, 1) else { return };
     (1..3).for_each(|at| cluster.revive(at));

@@ -117,7 +117,7 @@ const WATER: u64 = 20_080;
 const SMALL_LOG: &str = "commitlog: {flushBytes: 64KiB}\ndb: {client: {writeTimeout: 2s}}";
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn expired_samples_survive_a_move_and_a_bootstrap() {
     let Some(mut cluster) = start(2, 2, SMALL_LOG) else { return };
     write_water(&cluster);
@@ -163,7 +163,7 @@ fn a_deleted_namespace_moves_and_no_removed_node_purges_it_or_brings_its_rules()
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn an_emptied_sole_replica_warns_and_gives_no_shard_away_until_its_loss_is_accepted() {
     let Some(mut cluster) = start(1, 1, SMALL_LOG) else { return };
     write_water(&cluster);
@@ -247,7 +247,7 @@ fn a_restart_with_buffered_acknowledgments_is_no_loss_to_accept() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_corrupt_file_of_a_sole_replica_holds_a_move_until_its_loss_is_accepted() {
     let Some(mut cluster) = start(1, 1, SMALL_LOG) else { return };
     write_water(&cluster);
@@ -275,7 +275,7 @@ fn a_corrupt_file_of_a_sole_replica_holds_a_move_until_its_loss_is_accepted() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_move_is_not_canceled_on_an_etcd_that_was_restored_to_before_it() {
     let Some(mut cluster) = start(1, 1, "") else { return };
     write(&cluster, 0, "water", now_ms() - 1000, 1.0);

@@ -37,7 +37,7 @@ pub fn with_cold_writes() -> Option<TestCluster> {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_node_that_missed_a_change_gets_it_without_etcd_and_hides_nothing() {
     let Some(mut three) = with_cold_writes() else { return };
     three.kill(2);
@@ -60,7 +60,7 @@ fn a_node_that_missed_a_change_gets_it_without_etcd_and_hides_nothing() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_deleted_placement_comes_back_only_with_its_owners() {
     let Some(mut three) = TestCluster::start(3) else { return };
     let now = now_ms();
@@ -84,7 +84,7 @@ fn a_deleted_placement_comes_back_only_with_its_owners() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_second_process_with_the_same_id_is_no_replica() {
     let Some(mut three) = TestCluster::start(3) else { return };
     let twin = NodeSpec::new("a", &three.etcd);
@@ -147,7 +147,7 @@ fn a_disk_that_was_rolled_back_is_not_read() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_disk_that_was_rolled_back_reports_no_loss_of_a_peer_with_a_newer_disk() {
     let Some(mut three) = TestCluster::start(3) else { return };
     let [data, snapshot] = ["data", "snapshot"].map(|name| three.specs[1].dir.path().join(name));

@@ -14,19 +14,19 @@ macro_rules! test_each_shape {
             use crate::cluster::moves::rig::Shape;
 
             #[test]
-            #[ignore = "system"]
+            #[ignore = "long"]
             fn three_nodes() {
                 super::$name(Shape::THREE_NODES);
             }
 
             #[test]
-            #[ignore = "system"]
+            #[ignore = "long"]
             fn five_nodes() {
                 super::$name(Shape::FIVE_NODES);
             }
 
             #[test]
-            #[ignore = "system"]
+            #[ignore = "long"]
             fn one_replica() {
                 super::$name(Shape::ONE_REPLICA);
             }

@@ -146,7 +146,7 @@ fn nodes_are_added_updated_replaced_and_removed() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn several_nodes_are_added_and_removed_by_one_command() {
     let Some(cluster) = start() else { return };
     let [a, _, _, d, e] = &cluster.specs;
@@ -160,7 +160,7 @@ fn several_nodes_are_added_and_removed_by_one_command() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn mistakes_are_explained_and_change_nothing() {
     let Some(mut cluster) = start() else { return };
     cluster.kill(4);

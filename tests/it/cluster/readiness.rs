@@ -87,7 +87,7 @@ fn a_node_that_is_ready_after_its_bootstrap_counts_for_reads_at_once() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn namespace_ready_waits_for_a_node_that_starts_late() {
     let Some((etcd, specs)) = prepare() else { return };
     let nodes = [Some(specs[0].start()), Some(specs[1].start()), None];

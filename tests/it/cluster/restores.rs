@@ -24,7 +24,7 @@ fn empty_etcd(three: &mut TestCluster) {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn nodes_keep_their_documents_when_etcd_is_rolled_back_and_one_command_repairs_it() {
     let Some(mut three) = with_cold_writes() else { return };
     three.etcd.snapshot();
@@ -124,7 +124,7 @@ fn a_cluster_that_lost_all_disks_and_etcd_comes_back_from_backups() {
 
 /// Backups of the first release have no copy of etcd.
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn backups_without_the_placement_bring_back_the_rest() {
     let forget =
         |spec: &NodeSpec| std::fs::remove_file(spec.dir.path().join("data/kv/cache.kv")).unwrap();

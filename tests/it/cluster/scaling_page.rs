@@ -142,7 +142,7 @@ fn the_commands_of_the_manual_grow_and_shrink_a_cluster() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn the_commands_of_the_manual_run_a_tier_that_loses_no_window() {
     let Some(mut reader) = Reader::start(CLUSTER, AGGREGATORS, now_ms()) else { return };
     reader.wait_for("the aggregators will compute the windows from now on", || {});

@@ -35,7 +35,7 @@ fn hedged(
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn reads_are_hedged_around_a_stalled_node() {
     let Some(three) = TestCluster::start(3) else { return };
     write_and_find([0, 1, 2].map(|at| three.client(at)));

@@ -143,7 +143,7 @@ fn replace<const N: usize>(cluster: &mut TestCluster<N>, leaving: usize, joining
 
 /// Node a has two cores, b another interval, c no StatsD settings, and d is a coordinator.
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn metrics_are_exact_while_owners_fail_and_shards_move() {
     let Some((etcd, mut specs)) = prepare_many::<5>() else { return };
     let mut sender = Sender::default();
@@ -190,7 +190,7 @@ fn a_sole_owner_stores_its_open_interval_when_it_stops() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn metrics_are_exact_while_aggregators_fail() {
     let Some((etcd, specs)) = prepare_many::<5>() else { return };
     let mut sender = Sender::default();

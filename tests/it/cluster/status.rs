@@ -45,7 +45,7 @@ fn wait_for_metrics_of_alerts(three: &TestCluster) {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn the_status_reports_down_nodes_and_repairs() {
     let Some(mut three) = TestCluster::start(3) else { return };
     let screen = |three: &TestCluster, code: i32| {
@@ -101,7 +101,7 @@ fn the_status_reports_down_nodes_and_repairs() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn the_status_and_the_metrics_show_a_move_and_why_it_is_stuck() {
     let Some((etcd, specs)) = prepare_many::<4>() else { return };
     let mut cluster = TestCluster::start_some(etcd, specs, 3, 3, 8);

@@ -2,7 +2,7 @@
 //!
 //! A cluster costs CPU for as long as it runs. With too many, each is slower and so costs more.
 //!
-//! The gate runs each system test in a process of its own, so a turn is the name of an abstract
+//! The gate runs each test in a process of its own, so a turn is the name of an abstract
 //! socket: only one thread of any process can hold it, and the kernel frees it after a crash.
 
 use std::io::ErrorKind;

@@ -279,7 +279,7 @@ pub fn add_rollups(client: &mut Client, rollups: &[Rollup]) -> Vec<String> {
 
 /// Only c has rules in its configuration, and only c listens for lines.
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn windows_are_right_after_their_leader_died_with_a_stale_replica_and_without_etcd() {
     let Some((etcd, specs)) = prepare() else { return };
     let [carbon, statsd] = free_ports().map(|port| format!("127.0.0.1:{port}"));
@@ -323,7 +323,7 @@ fn windows_are_right_after_their_leader_died_with_a_stale_replica_and_without_et
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn rules_of_r2_hold_with_fewer_replicas_than_nodes() {
     std::thread::scope(|scope| {
         scope.spawn(|| with_replicas(1));
@@ -392,7 +392,7 @@ fn configured_rules_come_and_go_with_their_node_and_running_sums_survive_a_resta
 
 /// No sweep helps: the replica has to find both kinds of samples by the journals of the others.
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_replica_catches_up_on_samples_from_before_and_after_a_rule_that_drops_them() {
     let Some((etcd, specs)) = prepare() else { return };
     specs.iter().for_each(|spec| spec.configure("db: {repair: {enabled: false}}"));

@@ -58,7 +58,7 @@ fn a_backlog_from_before_the_start_of_the_replicas_is_sent_once() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_node_sends_each_group_once_however_many_workers_it_has() {
     let Some((etcd, specs)) = prepare() else { return };
     specs.iter().for_each(|spec| {

@@ -77,7 +77,7 @@ fn wait_for_samples(client: &mut Client, replica: Option<usize>) {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn two_real_prometheus_servers_give_one_series_without_resets() {
     let Some(program) = peer("prometheus") else { return };
     let Some((etcd, specs)) = prepare() else { return };

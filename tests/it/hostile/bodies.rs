@@ -47,7 +47,7 @@ fn gzip(bytes: &[u8], times: usize) -> Vec<u8> {
 
 /// Exemplars that take two bytes each, of a series whose labels take thousands.
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn exemplars_without_end() {
     let arena = Arena::start("limits: { exemplarsMax: 1000 }\n");
     let count = scaled(4, 100);
@@ -96,7 +96,7 @@ fn otlp_without_end() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn compression_bombs_and_wrong_lengths() {
     let arena = Arena::start("");
     let count = scaled(4, 1000);

@@ -89,7 +89,7 @@ fn in_step(arena: &Arena, request: &[u8], others: &Barrier) -> Outcome {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn large_bodies_at_the_same_moment() {
     let (arena, cgroup, limit) = small_node();
     let count = scaled(40, 200);
@@ -193,7 +193,7 @@ fn large_heads_from_many_connections() {
 
 /// A connection that has sent a large head once is as cheap as others when it idles.
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn connections_that_idle_after_a_large_head() {
     let arena = Arena::start("http: { idleTimeout: 120s }\n");
     let count = scaled(300, 2000);
@@ -217,7 +217,7 @@ fn connections_that_idle_after_a_large_head() {
 /// New series, queries of all of them, large bodies and wide documents, from more clients than the
 /// cores can serve.
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn ten_times_what_fits() {
     let (arena, cgroup, limit) = small_node();
     let lasts = Duration::from_secs(setting("M3RING_HOSTILE_SCALE", 1).min(20) * 6);

@@ -49,7 +49,7 @@ fn nonsense_in_lines_harms_nobody() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_flood_of_packets_is_shed_while_others_are_served() {
     let arena = Arena::start(LISTENERS);
     // The samples that get through are stored: the faster the machine, the more of them.

@@ -62,7 +62,7 @@ fn groups_and_replacements_are_limited_in_memory() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn one_expensive_match_is_rejected_everywhere() {
     let node = Node::start(&["--cores", "0"]);
     let mut client = node.client();

@@ -96,7 +96,7 @@ fn texts() {
 
 /// Endpoints that describe queries or the node, whose responses grow faster than the request.
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn introspection_endpoints() {
     let arena = Arena::start("");
     store(&arena, 2000, now_ms());

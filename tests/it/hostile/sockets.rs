@@ -30,7 +30,7 @@ fn ends(streams: &[TcpStream]) -> String {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn slow_and_silent_clients() {
     let arena = Arena::start(IMPATIENT);
     let count = sockets(200, 10_000);

@@ -77,7 +77,7 @@ fn rejected_samples_are_counted_and_an_aggregated_namespace_can_be_filled() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn nothing_is_missing_or_doubled_after_the_importer_or_the_node_is_killed() {
     let mut random = Random::new("import kills");
     let listen = format!("127.0.0.1:{}", own_port());
@@ -125,7 +125,7 @@ fn files_before(node: &Node, end_ms: i64) -> (usize, u64) {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_year_that_is_imported_twice_compacts_to_the_size_of_one_that_was_written_live() {
     const SERIES: usize = 6;
     let end_ms = (now_ms() / DAY_MS - 3) * DAY_MS;

@@ -45,7 +45,7 @@ fn wait_for_rules(client: &mut Client, names: &[&str]) {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn every_node_and_a_coordinator_answer_for_all_groups() {
     let Some(mut cluster) = start::<4>(3, 1) else { return };
     cluster.revive(3);
@@ -103,7 +103,7 @@ fn a_renamed_file_has_its_new_name_and_keeps_its_alerts() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_coordinator_without_files_leaves_those_of_another_in_force() {
     let Some(mut cluster) = start::<3>(1, 1) else { return };
     cluster.revive(1);

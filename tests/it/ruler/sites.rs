@@ -67,7 +67,7 @@ fn a_rule_of_one_tenant_does_not_show_what_owns_hides_from_another() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_rule_waits_for_the_senders_of_a_site_that_was_down() {
     let mut other = Site::started(&json!({}));
     let remotes = with_remotes(&[remote("far", other.addr, &json!({}))]);

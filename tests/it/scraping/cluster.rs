@@ -48,7 +48,7 @@ fn a_coordinator_lists_all_targets_and_those_of_a_killed_node_move() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_node_with_another_job_is_a_problem_until_it_has_the_same() {
     let Some((etcd, specs)) = prepare() else { return };
     let exporter = Exporter::start(|request| request.send_text("a 1\n"));
@@ -98,7 +98,7 @@ fn scrapes_that_a_stop_without_a_quorum_loses_are_reported_after_the_start() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_node_with_a_broken_proxy_and_no_alertmanager_loses_no_target_and_no_alert() {
     let Some((etcd, specs)) = prepare() else { return };
     let server = Exporter::start(|request| request.send_text("a 1\n"));
@@ -132,7 +132,7 @@ fn a_node_with_a_broken_proxy_and_no_alertmanager_loses_no_target_and_no_alert()
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_new_pair_holds_back_no_other_series_while_etcd_is_down() {
     let Some((etcd, specs)) = prepare() else { return };
     let has_pair = Arc::new(AtomicBool::new(false));
@@ -156,7 +156,7 @@ fn a_new_pair_holds_back_no_other_series_while_etcd_is_down() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_node_whose_discovery_fails_leaves_out_what_its_peers_have_removed() {
     let Some((etcd, specs)) = prepare() else { return };
     let are_removed = Arc::new(AtomicBool::new(false));
@@ -197,7 +197,7 @@ fn a_node_whose_discovery_fails_leaves_out_what_its_peers_have_removed() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn targets_that_are_removed_as_their_owner_dies_get_stale_markers() {
     let Some((etcd, specs)) = prepare() else { return };
     let exporter = Exporter::start(|request| request.send_text("a 1\n"));

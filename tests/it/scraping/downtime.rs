@@ -105,7 +105,7 @@ const RULES: &str = "{alert: Errors, expr: 'rate(errors_total[5s]) > 0'}, \
     {alert: Recorded, expr: 'max_over_time(lacking[4s])'}";
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_restart_a_pause_and_a_jump_of_the_clock_page_nobody_and_resolve_nothing() {
     let Some(faketime) = peer("faketime") else { return };
     let printed =
@@ -152,7 +152,7 @@ fn a_restart_a_pause_and_a_jump_of_the_clock_page_nobody_and_resolve_nothing() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_job_that_a_reload_adds_is_not_absent_before_its_first_scrape() {
     let around = Surroundings::new();
     let dir = Arc::new(TempDir::new("downtime"));
@@ -211,7 +211,7 @@ fn contents(dir: &Path) -> BTreeSet<(PathBuf, Vec<u8>)> {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_node_that_replaces_a_prometheus_continues_its_alerts_and_pages_nobody() {
     const RULES: &str = "{alert: Down, expr: 'up == 0', for: 3s}, \
         {alert: NoBackup, expr: 'absent_over_time(backup[50m]) and on () up'}";

@@ -201,7 +201,7 @@ fn the_site_that_is_asked_decides_whether_metric_names_are_kept() {
 
 /// A twentieth of the generated queries that [`crate::recorded`] sends to one node.
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn recorded_queries_have_the_results_of_one_node() {
     let Some((series, records)) = records() else { return };
     let random = &mut Random::new("recorded_queries_have_the_results_of_one_node");

@@ -50,7 +50,7 @@ fn the_series_limit_holds_through_all_nodes_and_while_each_restarts() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn the_first_file_of_a_node_replaces_that_of_its_cluster_only_when_it_is_edited() {
     let Some((etcd, specs)) = prepare() else { return };
     let [current, outdated] =

@@ -68,7 +68,7 @@ fn throttled_tenants_hold_up_no_other_and_catch_up_after_kill_9() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn the_backlog_of_a_throttled_tenant_survives_the_loss_of_each_node() {
     let Some((etcd, specs)) = machines::prepare() else { return };
     let (center, config) = start_center();

@@ -188,7 +188,7 @@ fn an_import_is_slowed_down_to_the_rate() {
 
 /// The first piece takes the rate of 27 s, which is longer than a whole request would wait.
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_long_import_waits_for_a_low_rate_between_its_pieces() {
     let (_node, [mut a, _]) = start("ingestion_rate: 1200, ingestion_burst_size: 1");
     let now = now_ms();

@@ -121,7 +121,7 @@ fn the_nodes_outlive_an_etcd_of_one_member() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn the_nodes_outlive_an_etcd_of_three_members() {
     outlive_etcd(3);
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 /// Every node has a writer, so each kill is also that of a coordinator.
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn no_write_fails_twice_while_one_node_is_killed() {
     let Some(mut rig) = Rig::start("one_killed", 3) else { return };
     let mut before = Vec::new();
@@ -47,7 +47,7 @@ fn no_write_fails_twice_while_one_node_is_killed() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn nothing_is_acknowledged_while_two_nodes_are_down() {
     let Some(mut rig) = Rig::start("two_killed", 1) else { return };
     let mut rejected = Vec::new();
@@ -91,7 +91,7 @@ fn assert_reads_report_no_quorum(client: &mut Client) {
 
 /// Each node has a file system of its own; `powercut` shows that a cut loses what is not synced.
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_power_cut_of_all_nodes_loses_nothing() {
     let disks: Option<Vec<_>> = ALL.iter().map(|_| Disk::new(2 << 30)).collect();
     let Some(disks) = disks else { return };

@@ -79,7 +79,7 @@ impl Partition<'_> {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn partitions_lose_nothing_and_replicas_converge() {
     let Some(mut rig) = Rig::start("partitions", 1) else { return };
     for round in 0..rounds(30) {
@@ -111,7 +111,7 @@ fn partitions_lose_nothing_and_replicas_converge() {
 
 /// Above TCP a lost packet is a late one, so that is what a loss of 5 % is here.
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn delayed_and_corrupt_frames_lose_nothing() {
     let Some(mut rig) = Rig::start("bad_network", 1) else { return };
     let mut lossy = Vec::new();

@@ -49,7 +49,7 @@ fn kill_and_revive(rig: &mut Rig, writer: &mut Prometheus, victim: usize, querie
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn neither_prometheus_nor_a_reader_notices_a_kill() {
     let Some(program) = peer("prometheus") else { return };
     let Some(mut rig) = Rig::start("prometheus", 1) else { return };

@@ -87,7 +87,7 @@ fn deletions_exemplars_and_metadata_outlive_all_nodes_with_three_replicas() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn deletions_exemplars_and_metadata_outlive_all_nodes_with_one_replica() {
     replace_all_nodes(2, 1);
 }

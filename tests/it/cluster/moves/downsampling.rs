@@ -43,13 +43,13 @@ fn windows_are_exact(shape: Shape) {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn windows_are_exact_with_three_replicas() {
     windows_are_exact(Shape::THREE_NODES);
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn windows_are_exact_with_one_replica() {
     windows_are_exact(Shape::ONE_REPLICA);
 }

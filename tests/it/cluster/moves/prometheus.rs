@@ -60,7 +60,7 @@ fn count_buckets(client: &mut Client, end_ms: i64) -> f64 {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn neither_prometheus_nor_a_dashboard_notices_that_the_cluster_changes() {
     let Some(program) = peer("prometheus") else { return };
     let Some((etcd, mut specs)) = prepare_many() else { return };

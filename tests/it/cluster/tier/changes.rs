@@ -62,7 +62,7 @@ fn a_new_tier_takes_over_at_once_and_keeps_dropped_samples_from_storage_nodes() 
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn members_are_replaced_and_shard_sets_added_and_removed_under_load() {
     let shapes = [Shape::PAIR, Shape { storage: 1, sets: &[&[1, 2, 3]] }];
     concurrently(&shapes, |shape| {
@@ -108,7 +108,7 @@ fn move_shards(rig: &mut Rig, traffic: &Traffic) {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_tier_is_created_and_deleted_on_a_running_cluster() {
     let Some(mut rig) = Rig::start("tier_switch", Shape::THREE_NODES) else { return };
     let storage = [0, 1, 2];

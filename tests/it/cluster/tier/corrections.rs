@@ -15,7 +15,7 @@ const AGE: i64 = 11;
 const KEPT_AND_DROPPED: [i64; 2] = [3, 13];
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn late_samples_deletions_and_rule_changes_correct_the_aggregates() {
     concurrently(&Shape::EACH_KIND, |shape| {
         let Some(mut rig) = Rig::start("tier_corrections", shape) else { return };

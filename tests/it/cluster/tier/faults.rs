@@ -45,7 +45,7 @@ const FAULTS: [Fault; 10] = [
 ];
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn every_window_is_stored_once_and_exact_whatever_happens_to_the_leader() {
     concurrently(&[Shape::TWO_PAIRS, Shape::SET_OF_THREE], |shape| {
         let Some(mut rig) = Rig::start("tier_faults", shape) else { return };
@@ -65,7 +65,7 @@ fn every_window_is_stored_once_and_exact_whatever_happens_to_the_leader() {
 
 /// A member is no candidate for some seconds after it has lost its lease.
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_leader_that_resigns_is_not_elected_again_before_the_other_member_is_a_candidate() {
     let Some(rig) = Rig::start("tier_resign", Shape::PAIR) else { return };
     let pair = Shape::PAIR.sets[0];

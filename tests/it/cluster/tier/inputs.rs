@@ -16,7 +16,7 @@ const DROPPED_PODS: i64 = 11;
 
 /// No counter has a sample between the request for a switch and the first window of the new side.
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn running_sums_stay_exact_across_switches_without_overlap() {
     let Some(mut rig) = Rig::start("tier_short", Shape { storage: 1, sets: &[] }) else { return };
     let pair = [1, 2];
@@ -54,7 +54,7 @@ fn running_sums_stay_exact_across_switches_without_overlap() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_new_rule_includes_the_samples_from_before_it() {
     concurrently(&[Shape::STANDALONE, Shape::PAIR], |shape| {
         let Some(rig) = Rig::start("tier_new_rule", shape) else { return };
@@ -78,7 +78,7 @@ fn a_new_rule_includes_the_samples_from_before_it() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_member_that_has_missed_writes_computes_nothing_alone() {
     let Some(mut rig) = Rig::start("tier_stale", Shape::PAIR) else { return };
     rig.add_rules(&ROLLUPS, SOME_PODS);
@@ -103,7 +103,7 @@ fn a_member_that_has_missed_writes_computes_nothing_alone() {
 
 /// One member stays connected, but has no memory for writes.
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_member_that_has_rejected_writes_computes_nothing_alone() {
     let Some(mut rig) = Rig::start("tier_rejected", Shape::PAIR) else { return };
     rig.add_rules(&ROLLUPS, SOME_PODS);
@@ -132,13 +132,13 @@ fn a_member_that_has_rejected_writes_computes_nothing_alone() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_leader_without_memory_keeps_no_window_from_being_recomputed() {
     recompute_beside_a_member_without_memory("tier_full_leader", 1);
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_follower_without_memory_keeps_no_window_from_being_recomputed() {
     recompute_beside_a_member_without_memory("tier_full_follower", 2);
 }
@@ -185,7 +185,7 @@ fn recompute_beside_a_member_without_memory(name: &str, leader: usize) {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn a_sample_for_aggregates_only_is_rejected_if_it_is_too_late_for_them() {
     concurrently(&[Shape::STANDALONE, Shape::PAIR], |shape| {
         let Some(rig) = Rig::start("tier_aggregate_only", shape) else { return };
@@ -211,7 +211,7 @@ fn a_sample_for_aggregates_only_is_rejected_if_it_is_too_late_for_them() {
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn an_import_reports_what_ends_up_in_no_namespace() {
     concurrently(&Shape::EACH_KIND, |shape| {
         let Some(rig) = Rig::start("tier_import", shape) else { return };

@@ -199,14 +199,14 @@ fn wait_for(namespace: &str, expected: &Series, mut read: impl FnMut() -> Series
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn late_samples_give_the_same_windows_as_in_m3() {
     let Some(recording) = Recording::read() else { return };
     concurrently(&Shape::EACH_KIND, |shape| recording.play(shape, 1));
 }
 
 #[test]
-#[ignore = "system"]
+#[ignore = "long"]
 fn samples_on_time_give_the_same_windows_as_in_m3() {
     let Some(recording) = Recording::read() else { return };
     concurrently(&Shape::EACH_KIND, |shape| recording.play(shape, 10));
