@@ -23,9 +23,8 @@ use std::backtrace::{Backtrace, BacktraceStatus};
 use std::future::{Future, poll_fn};
 use std::io;
 use std::panic::PanicHookInfo;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::{Once, mpsc};
-use std::task::Poll;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -299,7 +298,7 @@ impl CorePlan {
         if let (Some(runtime), Ok(())) = (runtime, self.started.recv()) {
             // Run the body as a spawned task. As the root future it would be polled in every
             // iteration of the event loop, even without a wakeup.
-            block_on(&runtime, async { spawn_join(body(self.core)).await });
+            block_on(&runtime, Box::pin(async { spawn_join(body(self.core)).await }));
         }
     }
 
@@ -371,25 +370,22 @@ fn pause(span: Duration) {
     thread::sleep(span);
 }
 
-/// Runs `future` as the root future of `runtime`.
-fn block_on<T>(runtime: &compio::runtime::Runtime, future: impl Future<Output = T>) -> T {
+/// Runs `future` as the root future of `runtime`. It is not generic, since each caller would
+/// compile the whole event loop again.
+fn block_on(
+    runtime: &compio::runtime::Runtime,
+    mut future: Pin<Box<dyn Future<Output = ()> + '_>>,
+) {
     // Sets the origin of the monotonic clock before anything is measured.
     let _ = time::now();
-    runtime.block_on(async {
-        let mut future = pin!(future);
-        poll_fn(|cx| {
-            core::note_turn();
-            core::note_root(cx.waker());
-            assert!(!core::panicked(), "a task of this runtime panicked");
-            let polled = future.as_mut().poll(cx);
-            assert!(!core::panicked(), "a task of this runtime panicked");
-            match polled {
-                Poll::Ready(value) => Poll::Ready(value),
-                Poll::Pending => Poll::Pending,
-            }
-        })
-        .await
-    })
+    runtime.block_on(poll_fn(move |cx| {
+        core::note_turn();
+        core::note_root(cx.waker());
+        assert!(!core::panicked(), "a task of this runtime panicked");
+        let polled = future.as_mut().poll(cx);
+        assert!(!core::panicked(), "a task of this runtime panicked");
+        polled
+    }));
 }
 
 /// Runs `future` to its end on the calling thread, which is not pinned and not a core. For tests,
@@ -402,7 +398,10 @@ pub fn run_here<T>(driver: Driver, future: impl Future<Output = T>) -> Result<T,
     let runtime = build(&report, RING_ENTRIES_DEFAULT, TASKS_MAX_DEFAULT).map_err(|source| {
         IoError::CoreStart { core: 0, cpu: 0, step: "building its runtime", source }
     })?;
-    Ok(block_on(&runtime, future))
+
+    let mut output = None;
+    block_on(&runtime, Box::pin(async { output = Some(future.await) }));
+    Ok(output.expect("the future has ended"))
 }
 
 /// Installs a panic hook, once per process. The hook logs each panic with its thread and source
