@@ -5,9 +5,9 @@ mod tests;
 
 /// A random generator. The same seed gives the same numbers.
 ///
-/// A generator that is made for a test has a fixed seed, so that the test passes for everyone or for
-/// no one. The variable `SEED` replaces it. The seed is printed, by which `.ci/each-test` finds the
-/// tests that it runs again with new seeds.
+/// A generator that is made for a test has a fixed seed, so that the test passes for everyone or
+/// for no one. The variable `SEED` replaces it. The seed is printed, by which `.ci/each-test` finds
+/// the tests that it runs again with new seeds.
 #[derive(Clone, Debug)]
 pub struct Random {
     seed: u64,
