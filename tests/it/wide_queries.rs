@@ -82,6 +82,7 @@ pub fn check_responses(client: &mut Client, end_s: i64) {
 }
 
 #[test]
+#[ignore = "system"]
 fn responses_do_not_depend_on_the_workers() {
     let end_s = now_ms() / 1000;
     for workers in ["3", "32"] {

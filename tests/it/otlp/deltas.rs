@@ -294,6 +294,7 @@ fn writers_with_different_intervals_add_up_in_any_order() {
 }
 
 #[test]
+#[ignore = "system"]
 fn deltas_take_little_more_space_than_cumulative_samples() {
     const MINUTES: i64 = 300;
     let mut random = m3_testing::Random::new("deltas_take_little_more_space");
