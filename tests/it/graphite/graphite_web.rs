@@ -23,7 +23,7 @@ const GENERATED: &str = "<!-- The rest is generated from the code by: \
     M3RING_WRITE_DOCS=1 cargo test --test it graphite_web -->\n";
 
 #[test]
-#[ignore = "long"]
+#[ignore = "system"]
 fn generated_targets_agree_with_graphite_web() {
     let Some(python) = python_of_graphite() else { return };
     // Other seeds now and then find a further oddity of graphite-web, which no change has caused.
