@@ -117,8 +117,7 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
     let budget = plan.shared.storage.memory.budget();
     let of_api = [plan.api_addr].into_iter().chain(plan.more_api_addrs);
     let others = [(plan.sites_addr, Listener::Sites), (plan.otlp_addr, Listener::Otlp)];
-    let others = others.into_iter().filter_map(|(addr, listener)| Some((addr?, listener)));
-    for (addr, listener) in of_api.map(|addr| (addr, Listener::Api)).chain(others) {
+    for (addr, listener) in of_api.map(|addr| (addr, Listener::Api)).chain(configured(others)) {
         worker.listen(addr, limits, &api, listener, budget)?;
     }
 
@@ -129,11 +128,10 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
 
     if id == CoreId::FIRST {
         worker.listen(plan.metrics_addr, limits, &api, Listener::Metrics, budget)?;
-        if let Some(addr) = plan.aggregator_addr {
-            worker.listen(addr, limits, &api, Listener::Aggregator, budget)?;
-        }
-        if let Some(addr) = plan.probes_addr {
-            worker.listen(addr, limits, &api, Listener::Probes, budget)?;
+        let others =
+            [(plan.aggregator_addr, Listener::Aggregator), (plan.probes_addr, Listener::Probes)];
+        for (addr, listener) in configured(others) {
+            worker.listen(addr, limits, &api, listener, budget)?;
         }
 
         first_core::watch_files(&core, worker.access.clone());
@@ -142,6 +140,13 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
         signals::reload_on_hangups(Rc::clone(&core.port), &plan.shared.settings.config);
     }
     worker.serve(begun.early, begun.replay, &plan.listing).await
+}
+
+/// The `listeners` that have an address.
+fn configured(
+    listeners: impl IntoIterator<Item = (Option<SocketAddr>, Listener)>,
+) -> impl Iterator<Item = (SocketAddr, Listener)> {
+    listeners.into_iter().filter_map(|(addr, listener)| Some((addr?, listener)))
 }
 
 /// Tells the other cores, which wait for this core, that it has failed to start. Returns `Ok` if
