@@ -220,6 +220,24 @@ fn a_failing_rule_keeps_firing_for_the_tolerance_and_alerts() {
     assert_eq!(world.run(&group, 62..63), "62-A 62-M3ringRuleFailing");
 }
 
+/// The notifier drops the retry of an alert that another leader may have contradicted meanwhile.
+#[test]
+fn no_other_leader_can_contradict_the_alert_about_failing_rules() {
+    let world = World::new(&["x 1x5"]);
+    let group = group("rules: [{record: r, expr: x}]");
+    world.failing.set(Some("x"));
+    assert_eq!(world.run(&group, 0..2), "");
+
+    block_on(group.evaluate(at(&group, 2), &world));
+    block_on(group.resend(at(&group, 4), &world));
+    let sent = world.memory.take_notifications();
+    assert_eq!(sent.len(), 2, "{sent:?}");
+    for alert in sent {
+        assert_eq!(alert.labels.get("alertname"), Some("M3ringRuleFailing"));
+        assert!(alert.next_turn_ms >= alert.ends_at_ms, "{alert:?}");
+    }
+}
+
 #[test]
 fn a_failing_recording_rule_resolves_no_alert_that_depends_on_it() {
     let world = World::new(&["x 1x10 0"]);
