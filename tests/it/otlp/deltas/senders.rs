@@ -14,8 +14,9 @@ const EQUAL_FUNCTIONS: [&str; 7] =
     ["rate", "irate", "delta", "idelta", "deriv", "changes", "resets"];
 /// Graphs cover the middle of the hour, where the cumulative counters neither begin nor end.
 const GRAPH_MS: (i64, i64) = (20 * MINUTE_MS, 50 * MINUTE_MS);
-/// A service has its first event by then. Without one it would have no series of deltas to compare.
-const FIRST_EVENT_MS_MAX: i64 = 35 * MINUTE_MS;
+/// A service gets an event at this time if it has had none since the graphs began. Otherwise it
+/// would look stopped, and have no series of deltas to compare.
+const EVENT_DUE_MS: i64 = 35 * MINUTE_MS;
 
 /// How the replicas of a service export. Their resources are equal.
 #[derive(Clone, Copy, Debug)]
@@ -38,6 +39,7 @@ impl Service {
     fn send(&self, client: &mut Client, name: &str, begin_ms: i64, random: &mut Random) -> i64 {
         let mut requests = Vec::new();
         let mut events = 0;
+        let mut has_event_in_graph = false;
 
         for replica in 0..self.replicas {
             // Exports are either exactly on the edges of query ranges, or so far from them that
@@ -55,7 +57,7 @@ impl Service {
                 let count = match self.busy_percent {
                     None => self.interval_ms / 1000,
                     Some(percent) if random.below(100) < percent => 1 + random.below(3_i64),
-                    Some(_) if events == 0 && time_ms - begin_ms >= FIRST_EVENT_MS_MAX => 1,
+                    Some(_) if !has_event_in_graph && time_ms >= begin_ms + EVENT_DUE_MS => 1,
                     Some(_) => 0,
                 };
                 if self.restarts && random.below(40) == 0 {
@@ -63,6 +65,7 @@ impl Service {
                 }
                 process.1 += count;
                 events += count;
+                has_event_in_graph |= count > 0 && time_ms >= begin_ms + GRAPH_MS.0;
 
                 let instance = format!("{replica}-{}", process.0);
                 let total = [point((process.0, time_ms), process.1)];
