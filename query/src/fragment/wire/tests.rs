@@ -198,7 +198,9 @@ fn a_list_that_claims_to_be_long_takes_no_memory() {
     let mut random = Random::or_seed("a_list_that_claims_to_be_long_takes_no_memory", 1);
     let plan = planned("m_total", false);
     let fragment = &plan.fragments()[0];
-    let bytes = bytes_of(|out| slices::complete(partial(fragment, &mut random).encode(out)));
+    let has_rows = |part: &Partial| matches!(&part.body, Body::Rows(rows) if rows.len() > 1);
+    let part = (0..100).map(|_| partial(fragment, &mut random)).find(has_rows).unwrap();
+    let bytes = bytes_of(|out| slices::complete(part.encode(out)));
     assert_eq!(Partial::decode(fragment, &bytes, 100).unwrap_err(), WireError::TooLarge);
     let claim = bytes_of(|out| (1_u64, (1_u64, (0_u8, u64::MAX / 200))).write(out));
     let error = Partial::decode(fragment, &claim, usize::MAX).unwrap_err();
