@@ -30,7 +30,8 @@ mod tests {
     use super::*;
 
     fn lowered(points_s: &[(i64, f64)]) -> Vec<(i64, f64)> {
-        let points_ms = Vec::from_iter(points_s.iter().map(|(s, value)| (s * 1000, *value)));
+        let points_ms =
+            Vec::from_iter(points_s.iter().map(|(s, value)| (s.saturating_mul(1000), *value)));
         let all = lower_to_later(&points_ms, Span::from_s(20)).into_iter().rev();
         all.map(|(ns, value)| (ns / 1_000_000_000, value)).collect()
     }
