@@ -26,6 +26,8 @@ USER 65532:65532
 # Data that is stored without a word about where still ends up in the volume.
 WORKDIR /var/lib/m3db
 VOLUME /var/lib/m3db
+# Also for a mounted configuration that names no address.
+ENV M3RING_LISTEN_HOST=0.0.0.0
 EXPOSE 7201 7203
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s --retries=3 \

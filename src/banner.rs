@@ -1,6 +1,9 @@
 //! The start-up message: one screen on standard error, before the log lines.
 
-use crate::node::Announcement;
+use crate::node::{Announcement, Listeners};
+use m3_config::ListenerKind;
+use m3_config::web::WebConfig;
+use m3_http::api::Listener;
 use m3_metric::promql_duration::write_ms;
 use m3_shard::commitlog::Ack;
 use m3_state::settings::Settings;
@@ -33,11 +36,24 @@ fn reachable(addr: SocketAddr) -> String {
     if addr.ip().is_unspecified() { format!("localhost:{}", addr.port()) } else { addr.to_string() }
 }
 
-/// A one-line summary of authentication and TLS.
-fn access(settings: &Settings, api: SocketAddr) -> String {
-    match &settings.web {
-        Some(web) => web.rules().config.to_string(),
-        None => format!("everybody who reaches port {} may read, write and delete", api.port()),
+/// Who may do what: authentication and TLS, and what other machines may do without credentials.
+fn access(settings: &Settings) -> String {
+    let web = settings.web.as_ref().map(|web| &web.rules().config);
+    let summary = web.map_or_else(|| "no authentication".to_owned(), ToString::to_string);
+    if web.is_some_and(WebConfig::has_users) {
+        return summary;
+    }
+    let remote = settings.config.exposure.implied();
+    format!("{summary}; remote clients have the permissions: {remote}")
+}
+
+/// How the links between the nodes of a cluster are protected.
+fn links(settings: &Settings) -> &'static str {
+    let has_tls = settings.web.as_ref().is_some_and(|web| web.rules().links.is_some());
+    match (has_tls, settings.config.allows_plaintext_peers) {
+        (true, false) => "nodes need certificates",
+        (true, true) => "TLS is optional until you remove peers.allowPlaintext",
+        (false, _) => "no TLS: whoever reaches a node's port can read, write and delete",
     }
 }
 
@@ -53,15 +69,44 @@ fn retention(configured: Duration) -> String {
 /// The further URLs of the API: under the route prefix, and on the other listen addresses.
 fn other_urls(announcement: &Announcement, scheme: &str) -> impl Iterator<Item = String> {
     let prefix = announcement.settings.config.route_prefix();
-    let below = (!prefix.is_empty()).then(|| format!("{scheme}://{}{prefix}", announcement.api));
-    below.into_iter().chain(announcement.more_api.iter().map(move |at| format!("{scheme}://{at}")))
+    let api = announcement.listeners.api();
+    let below = (!prefix.is_empty()).then(|| format!("{scheme}://{api}{prefix}"));
+    let others = announcement.listeners.of(ListenerKind::API).skip(1);
+    below.into_iter().chain(others.map(move |at| format!("{scheme}://{at}")))
+}
+
+/// A line for each listener besides those of the API and for other nodes.
+fn other_listeners(listeners: &Listeners, http: &str) -> Vec<String> {
+    let address = |kind| listeners.of(kind).next();
+    let mut lines = Vec::new();
+    for (name, listener, rest) in [
+        ("metrics", Listener::Metrics, "/metrics"),
+        ("aggregator", Listener::Aggregator, "/status"),
+        ("sites", Listener::Sites, "   (reads of other sites)"),
+    ] {
+        if let Some(addr) = address(ListenerKind::Http(listener)) {
+            lines.push(format!("  {name:10} {http}://{addr}{rest}"));
+        }
+    }
+
+    for (name, kind) in [
+        ("otlp", ListenerKind::Http(Listener::Otlp)),
+        ("carbon", ListenerKind::Carbon),
+        ("pickle", ListenerKind::Pickle),
+        ("statsd", ListenerKind::Statsd),
+        ("m3msg", ListenerKind::M3msg),
+    ] {
+        if let Some(addr) = address(kind) {
+            lines.push(format!("  {name:10} {addr}"));
+        }
+    }
+    lines
 }
 
 fn text(announcement: &Announcement) -> String {
-    let Announcement {
-        settings, driver, is_in_memory, api, metrics, aggregator, nodes, lines, ..
-    } = announcement;
-    let url = reachable(*api);
+    let Announcement { settings, driver, is_in_memory, listeners } = announcement;
+    let api = listeners.api();
+    let url = reachable(api);
 
     let ack = match settings.config.ack {
         _ if *is_in_memory => "not durable: the data directory is in memory (tmpfs)",
@@ -82,29 +127,14 @@ fn text(announcement: &Announcement) -> String {
     let offers = if role.coordinates() { "remote write, PromQL" } else { "a storage node: status" };
     line(format!("  API        {http}://{api}   ({offers}, admin)"));
     other_urls(announcement, http).for_each(|url| line(format!("             {url}")));
-    line(format!("  metrics    {http}://{metrics}/metrics"));
-    if let Some(addr) = aggregator {
-        line(format!("  aggregator {http}://{addr}/status"));
-    }
-    if let Some(addr) = announcement.sites {
-        line(format!("  sites      {http}://{addr}   (reads of other sites)"));
+    if listeners.of(ListenerKind::API).all(|addr| addr.ip().is_loopback()) {
+        let how = settings.config.how_to_open_api();
+        line(format!("             only this machine can connect; to accept others, use {how}"));
     }
 
-    let listeners = [
-        ("otlp", announcement.otlp),
-        ("carbon", lines.carbon),
-        ("pickle", lines.pickle),
-        ("statsd", lines.statsd),
-        ("m3msg", lines.m3msg),
-    ];
+    other_listeners(listeners, http).into_iter().for_each(&mut line);
 
-    for (name, addr) in listeners {
-        if let Some(addr) = addr {
-            line(format!("  {name:10} {addr}"));
-        }
-    }
-
-    if let Some(addr) = nodes {
+    if let Some(addr) = listeners.of(ListenerKind::Nodes).next() {
         let config = &settings.config.discovery;
         let id = &settings.config.host.id;
         let etcd = config.endpoints.join(", ");
@@ -112,6 +142,7 @@ fn text(announcement: &Announcement) -> String {
             "  nodes      {addr}   (this one is {id:?} of {}, etcd {etcd})",
             config.environment
         ));
+        line(format!("             {}", links(settings)));
     }
 
     if !role.has_shards() {
@@ -136,7 +167,7 @@ fn text(announcement: &Announcement) -> String {
     line(format!("  cores      {} (cpus {:?})", settings.cpus.len(), settings.cpus));
     line(format!("  I/O        {}", driver.driver));
     line(format!("  commitlog  {ack}"));
-    line(format!("  access     {}", access(settings, *api)));
+    line(format!("  access     {}", access(settings)));
     if !role.coordinates() || role.is_aggregator() {
         return out;
     }

@@ -9,3 +9,4 @@ pub mod data_dir;
 pub mod missing;
 pub mod node;
 pub mod start_warnings;
+mod upgrade;

@@ -28,6 +28,7 @@ mod ha;
 mod heartbeats;
 mod host;
 mod import;
+mod listeners;
 mod member;
 mod metadata;
 mod moves;
@@ -52,9 +53,9 @@ pub(crate) use control_plane::tenants::{OverridesError, check_overrides};
 pub use error::{CoreFailure, NodeError};
 pub(crate) use found::{FoundStep, found_cluster};
 pub use import::check_import;
+pub use listeners::Listeners;
 
 use crate::data_dir;
-use m3_config::Config;
 use m3_coordinator::message::Message;
 use m3_coordinator::result_cache::ResultCache;
 use m3_coordinator::routes::Routes;
@@ -70,10 +71,9 @@ use m3_io::driver::DriverReport;
 use m3_io::held::{HELD_WAIT_MAX, StartupWait};
 use m3_io::liveness::Liveness;
 use m3_io::mesh::{Port, mesh};
-use m3_io::net::{Reservation, UdpReservation};
+use m3_io::net::Reservation;
 use m3_io::runtime::{self, Cores};
-use m3_io::{IoError, blocking, driver, file};
-use m3_listeners::LineAddresses;
+use m3_io::{blocking, driver, file};
 use m3_remotes::SiteId;
 use m3_shard::ShardMap;
 use m3_shard::commitlog::Ack;
@@ -86,7 +86,6 @@ use m3_state::quarantine::Quarantine;
 use m3_state::settings::Settings;
 use m3_state::shared::Shared;
 use m3_state::transfers::Transfers;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex};
@@ -100,18 +99,7 @@ struct CorePlan {
     listing: Listing,
     log_dir: PathBuf,
     blocks_dir: PathBuf,
-    api_addr: SocketAddr,
-    more_api_addrs: Vec<SocketAddr>,
-    metrics_addr: SocketAddr,
-    lines_addr: LineAddresses,
-    /// Reservations of the UDP addresses, held until a core has bound them.
-    packets: Arc<Vec<UdpReservation>>,
-    aggregator_addr: Option<SocketAddr>,
-    sites_addr: Option<SocketAddr>,
-    otlp_addr: Option<SocketAddr>,
-    probes_addr: Option<SocketAddr>,
-    /// Where the other nodes of a cluster reach this one.
-    node_addr: Option<SocketAddr>,
+    listeners: Arc<Listeners>,
     /// Carries messages about the node itself.
     port: Port<NodeMessage>,
     /// Carries requests on data.
@@ -130,21 +118,7 @@ pub struct Announcement<'a> {
     pub driver: &'a DriverReport,
     /// Whether the data directory is in memory, which the machine loses when it restarts.
     pub is_in_memory: bool,
-    /// Where the API listens.
-    pub api: SocketAddr,
-    pub more_api: &'a [SocketAddr],
-    /// Where the metrics are served.
-    pub metrics: SocketAddr,
-    /// Where the line protocols (Carbon, StatsD) listen.
-    pub lines: LineAddresses,
-    /// Where the aggregator's admin routes are served, if anywhere.
-    pub aggregator: Option<SocketAddr>,
-    /// Where the reads of other sites are served, if they have a listener of their own.
-    pub sites: Option<SocketAddr>,
-    /// The additional listener for OTLP, if there is one.
-    pub otlp: Option<SocketAddr>,
-    /// Where the other nodes of a cluster reach this one.
-    pub nodes: Option<SocketAddr>,
+    pub listeners: &'a Listeners,
 }
 
 /// A running node.
@@ -169,7 +143,7 @@ impl Node {
 
 /// Starts a node and returns when it has stopped. Errors come from the startup only: once the node
 /// serves, a fault of a core or of the commit log exits the process.
-pub fn run(settings: &Settings, announce: fn(&Announcement)) -> Result<(), NodeError> {
+pub fn run(settings: &Settings, announce: impl FnOnce(&Announcement)) -> Result<(), NodeError> {
     start(settings, announce)?.join()
 }
 
@@ -187,62 +161,27 @@ pub fn start(settings: &Settings, announce: impl FnOnce(&Announcement)) -> Resul
 
     let cores = settings.cpus.len();
     let report = driver::probe(settings.config.io_driver, cores, runtime::RING_ENTRIES_DEFAULT)?;
-    let api = patience.until_free(|| Reservation::take(settings.config.http_listen))?;
-    let metrics = patience.until_free(|| Reservation::take(settings.config.metrics_listen))?;
-    let (more_api, more_api_addrs) = reserve_all(&settings.config.more_http_listen, &mut patience)?;
-    let mut reserve = |addr: Option<SocketAddr>| {
-        addr.map(|addr| patience.until_free(|| Reservation::take(addr))).transpose()
-    };
-    let aggregator = reserve(settings.config.aggregator_listen)?;
-    let sites = reserve(settings.config.sites.listen)?;
-    let otlp = reserve(settings.config.otlp.grpc_listen)?;
-    let probes = reserve(settings.config.probes_listen)?;
+    let (listeners, reserved) = Listeners::reserve(&settings.config, &mut patience)?;
     let is_cluster = settings.config.discovery.is_cluster();
-    let nodes =
-        (is_cluster && settings.config.role.has_shards()).then_some(settings.config.node_listen);
-    let nodes = reserve(nodes)?;
     let core_count = u16::try_from(cores).map_err(|_| NodeError::TooManyCores(cores))?;
     // The incarnation tells peers that this node has restarted. A standalone node has no peers.
     let incarnation = if is_cluster { new_incarnation()? } else { 0 };
     let shared = Arc::new(shared(settings, (core_count, incarnation), report.clone()));
-    let [api_addr, metrics_addr] = [&api, &metrics].map(Reservation::addr);
-    let (mut reserved, packets, lines_addr) = reserve_lines(&settings.config, &mut patience)?;
-    let [aggregator_addr, sites_addr, otlp_addr, probes_addr, node_addr] =
-        [&aggregator, &sites, &otlp, &probes, &nodes]
-            .map(|reserved| reserved.as_ref().map(Reservation::addr));
-    reserved.extend([aggregator, sites, otlp, probes, nodes].into_iter().flatten());
-    reserved.extend([api, metrics].into_iter().chain(more_api));
     announce(&Announcement {
         settings,
         driver: &report,
         is_in_memory: file::is_in_memory(&log_dir).unwrap_or(false),
-        api: api_addr,
-        more_api: &more_api_addrs,
-        metrics: metrics_addr,
-        aggregator: aggregator_addr,
-        sites: sites_addr,
-        otlp: otlp_addr,
-        nodes: node_addr,
-        lines: lines_addr,
+        listeners: &listeners,
     });
 
-    let packets = Arc::new(packets);
+    let listeners = Arc::new(listeners);
     let ports = mesh(cores, MESH_CAPACITY).into_iter().zip(mesh(cores, MESH_CAPACITY));
     let plans = ports.zip(mesh(cores, MESH_CAPACITY)).map(|((port, data), shares)| CorePlan {
         shared: Arc::clone(&shared),
         listing: listing.clone(),
         log_dir: log_dir.clone(),
         blocks_dir: settings.config.data_dir.join(BLOCKS_DIR),
-        api_addr,
-        more_api_addrs: more_api_addrs.clone(),
-        metrics_addr,
-        lines_addr,
-        packets: Arc::clone(&packets),
-        aggregator_addr,
-        sites_addr,
-        otlp_addr,
-        probes_addr,
-        node_addr,
+        listeners: Arc::clone(&listeners),
         port,
         data,
         shares,
@@ -350,44 +289,4 @@ fn shared(
         storage,
         quarantine: Quarantine::load(&settings.config.data_dir),
     }
-}
-
-/// Reserves `addresses`, and returns them with the ports that the system has chosen.
-fn reserve_all(
-    addresses: &[SocketAddr],
-    patience: &mut StartupWait,
-) -> Result<(Vec<Reservation>, Vec<SocketAddr>), IoError> {
-    let reserve = |addr: &SocketAddr| {
-        let reservation = patience.until_free(|| Reservation::take(*addr))?;
-        let bound = reservation.addr();
-        Ok((reservation, bound))
-    };
-    addresses.iter().map(reserve).collect()
-}
-
-/// Reserves the addresses of the line protocols, for UDP too where they accept packets.
-fn reserve_lines(
-    config: &Config,
-    patience: &mut StartupWait,
-) -> Result<(Vec<Reservation>, Vec<UdpReservation>, LineAddresses), IoError> {
-    let mut reserved = Vec::new();
-    let mut packets = Vec::new();
-    let mut take = |addr: Option<SocketAddr>, has_packets| -> Result<_, IoError> {
-        let Some(addr) = addr else { return Ok(None) };
-        let reservation = patience.until_free(|| Reservation::take(addr))?;
-        let addr = reservation.addr();
-        reserved.push(reservation);
-        if has_packets {
-            packets.push(patience.until_free(|| UdpReservation::take(addr))?);
-        }
-        Ok(Some(addr))
-    };
-
-    let addresses = LineAddresses {
-        carbon: take(config.carbon.listen, true)?,
-        pickle: take(config.carbon.pickle_listen, false)?,
-        statsd: take(config.statsd.listen, true)?,
-        m3msg: take(config.m3msg.listen, false)?,
-    };
-    Ok((reserved, packets, addresses))
 }

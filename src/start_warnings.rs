@@ -54,12 +54,11 @@ pub fn about_unused(config: &Config) -> Vec<String> {
 
 /// A warning if a command line of Prometheus relies on its default port.
 fn about_default_port(config: &Config) -> Option<String> {
-    let is_default = config.http_listen == Config::default().http_listen
-        && !config.prometheus.has_listen_address()
-        && !config.flag_keys.contains(&"coordinator.listenAddress");
+    let is_default = !config.flag_keys.contains(&"coordinator.listenAddress")
+        && config.http_listen.port() == Config::default().http_listen.port();
 
     let port = config.http_listen.port();
-    (config.prometheus.has_file && is_default).then(|| {
+    (config.exposure.is_like_prometheus && is_default).then(|| {
         format!(
             "the API is on port {port}, not on Prometheus' 9090: choose \
              --web.listen-address=:9090 or --web.listen-address=:{port}"
@@ -70,7 +69,7 @@ fn about_default_port(config: &Config) -> Option<String> {
 /// A warning if a rule file uses the metrics that Prometheus exports about itself, since the node
 /// that replaces Prometheus does not have them. Does blocking I/O.
 fn about_rules_on_prometheus(config: &Config) -> Option<String> {
-    if !config.prometheus.has_file {
+    if !config.exposure.is_like_prometheus {
         return None;
     }
 
@@ -94,27 +93,6 @@ pub fn unread_file(config: &Config) -> Option<String> {
     })
 }
 
-/// A warning if `--web.listen-address` restricts the API to some addresses, while the node's
-/// metrics port is still open on all interfaces. A user of Prometheus does not expect that second
-/// port.
-#[must_use]
-pub fn about_metrics_port(config: &Config) -> Option<String> {
-    let mut api = [&config.http_listen].into_iter().chain(&config.more_http_listen);
-    let is_restricted =
-        config.prometheus.has_listen_address() && api.all(|addr| !addr.ip().is_unspecified());
-    let is_default = config.metrics_listen == Config::default().metrics_listen
-        && !config.flag_keys.contains(&"coordinator.metrics.prometheus.listenAddress");
-
-    let port = config.metrics_listen.port();
-    (is_restricted && is_default).then(|| {
-        format!(
-            "--web.listen-address does not apply to the node's own metrics, which are on port \
-             {port} of all interfaces: choose --metrics.listen=127.0.0.1:{port} or \
-             --metrics.listen=:{port}"
-        )
-    })
-}
-
 /// A log line if the CPU quota makes the node use fewer CPUs than it is allowed to run on.
 #[must_use]
 pub fn about_cpus(settings: &Settings, allowed: usize) -> Option<String> {
@@ -128,10 +106,10 @@ pub fn about_cpus(settings: &Settings, allowed: usize) -> Option<String> {
     })
 }
 
-/// A warning if the web configuration grants access only because something was left out of it.
+/// A warning if the web configuration is empty.
 #[must_use]
 pub fn about_access(settings: &Settings) -> Option<String> {
-    settings.web.as_ref()?.rules().config.warning()
+    settings.web.as_ref()?.rules().config.warning().map(str::to_owned)
 }
 
 /// A warning for each limit that the node may reach. `rings_are_locked` says whether this kernel

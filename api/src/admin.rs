@@ -41,6 +41,10 @@ impl AdminHandler {
         }
 
         let request = request_of(call, self.core.shared.settings.config.discovery.scope())?;
+        if request.is_first_setup {
+            Box::pin(self.check_first_setup(&request)).await?;
+        }
+
         let reply = self.core.call_first_core(|back| NodeMessage::Admin(request, back)).await?;
         let AdminReply { status, content_type, body, error, .. } = reply;
         let body = body.into_bytes();
@@ -74,6 +78,7 @@ fn request_of(call: AdminCall, own: Scope) -> Result<AdminRequest, ApiError> {
         topic: call.topic,
         dry_run: call.dry_run,
         force: call.force,
+        is_first_setup: call.is_first_setup,
         body: call.body,
         ..AdminRequest::new(route)
     })

@@ -6,8 +6,8 @@ use crate::CallHandler;
 use m3_coordinator::admission::{AdmissionCounts, AdmissionLimits, Fingerprint};
 use m3_coordinator::queries::{QueryDetails, QueryGuard, QueryKind};
 use m3_coordinator::tenants::reads::RequestTenants;
-use m3_http::api::route::{TENANT_HEADER, identify_tenants};
-use m3_http::api::{ApiError, Call, Listener, QueryOptions, Reply};
+use m3_http::api::route::{TENANT_HEADER, reject_tenant};
+use m3_http::api::{Api, ApiError, Call, Listener, QueryOptions, Reply};
 use m3_http::message::{Request, TransferGuard};
 use m3_io::time;
 use m3_metric::Timestamp;
@@ -38,12 +38,19 @@ pub(crate) fn limits_of(settings: &Settings) -> AdmissionLimits {
 impl CallHandler {
     pub(super) fn identify_tenants(
         &self,
+        api: &Api,
         listener: Listener,
         request: &mut Request,
     ) -> Result<(), ApiError> {
-        let Some(tenancy) = &self.core.coordinator.catalog().tenants else { return Ok(()) };
         let uses_header = self.core.shared.settings.config.tenants.has_header;
-        identify_tenants(listener, request, &tenancy.label, uses_header)?;
+        let Some(tenancy) = &self.core.coordinator.catalog().tenants else {
+            let checked = if uses_header { reject_tenant(listener, request) } else { Ok(()) };
+            return checked.inspect_err(|error| {
+                let text = format!("requests are rejected, because {}", error.message);
+                self.core.problems.note(Topic::Tenants, "rejected header", text);
+            });
+        };
+        api.identify_tenants(listener, request, &tenancy.label, uses_header)?;
 
         let has_tenant = request.user.as_ref().is_some_and(|user| user.tenants.is_some());
         if !uses_header && !has_tenant && request.headers.get(TENANT_HEADER).is_some() {

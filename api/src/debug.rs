@@ -52,7 +52,7 @@ impl StatusHandler {
         if let Reply::Metrics(text) = self.metrics().await? {
             files.push(("metrics.txt", text));
         }
-        if let Reply::Admin { body, .. } = self.active_queries().await? {
+        if let Reply::Admin { body, .. } = self.active_queries(None).await? {
             files.push(("queries.json", body));
         }
         Ok(Reply::File { name: "dump.zip", bytes: zip::archive(&files) })

@@ -20,7 +20,7 @@ use m3_http::api::{Api, ApiError, Call, ErrorKind, Listener, Reply, WriteCall, s
 use m3_http::gzip;
 use m3_http::message::{Method, Request, Response, TransferGuard};
 use m3_http::reply::{ReplyFormat, Writers};
-use m3_http::server::{self, BodyStream, Handler, ServerLimits, ServerStats};
+use m3_http::server::{self, BodyStream, Cors, Handler, ServerLimits, ServerStats};
 use m3_io::budget::Budget;
 use m3_io::net::tls::Protocols;
 use m3_io::net::{AcceptError, TcpListener};
@@ -70,8 +70,21 @@ impl HttpHandler {
         Box::pin(server::serve(socket, limits, Rc::new(self), stats, budget, stop))
     }
 
-    /// Applies the rate limit, then authenticates and authorizes a request.
-    async fn authorize(&self, access: &Access, request: &mut Request) -> Result<(), ApiError> {
+    /// Finds out who sends a request, and whether they may.
+    async fn check_access(&self, request: &mut Request) -> Result<(), ApiError> {
+        request.is_local = self.origins.is_local(request);
+        if let Some(access) = &self.access {
+            self.authenticate(access, request).await?;
+        }
+        self.origins.check(self.listener, request)?;
+        self.api.authorize(self.listener, request)?;
+
+        // Last, since the checks above must not mistake a tenant's name for an authenticated user.
+        self.calls.identify_tenants(&self.api, self.listener, request)
+    }
+
+    /// Applies the rate limit, and sets the user of a request.
+    async fn authenticate(&self, access: &Access, request: &mut Request) -> Result<(), ApiError> {
         let wanted = Admission::wanted(self.listener, request);
         if !wanted.is_some_and(Admission::is_probe) && !access.is_within_rate_limit() {
             let words =
@@ -106,7 +119,7 @@ impl HttpHandler {
         };
 
         request.user = Some(user);
-        wanted.map_or(Ok(()), |wanted| wanted.check(request))
+        Ok(())
     }
 
     /// Runs a call, and turns a panic into an error. For a read, it stores a guard in `listed`.
@@ -229,19 +242,16 @@ impl Handler for HttpHandler {
     }
 
     async fn admit(&self, request: &mut Request) -> Result<(), Response> {
-        let authorized = match &self.access {
-            Some(access) => self.authorize(access, request).await,
-            None => Ok(()),
-        };
-        let admitted = authorized.and_then(|()| self.origins.check(self.listener, request));
-        // Identify the tenants after the origin check, which must not mistake a tenant's name for
-        // an authenticated user.
-        let admitted = admitted.and_then(|()| self.calls.identify_tenants(self.listener, request));
+        let admitted = self.check_access(request).await;
         admitted.map_err(|error| Api::reject(self.listener, request, error))
     }
 
     fn admit_body(&self, request: &Request, bytes: usize) -> Result<TransferGuard, String> {
         self.calls.begin_transfer(request, bytes).map_err(|why| why.to_string())
+    }
+
+    fn cors(&self, request: &Request) -> Cors {
+        self.origins.cors(request)
     }
 
     fn complete(&self, response: &mut Response) {

@@ -19,6 +19,7 @@ mod export;
 mod families;
 mod federate;
 mod find;
+mod first_setup;
 mod graphite;
 mod ha;
 pub mod handler;
@@ -217,9 +218,8 @@ impl CallHandler {
             Call::Snapshot(call) => Box::pin(self.admin.snapshot(call)).await,
             Call::Syntax(call) => self.reads.show_syntax(&call),
             Call::Status(call) => Box::pin(self.status.status(call)).await,
-            Call::Queries { call, caller } => {
-                check_sees_all(&caller)?;
-                Box::pin(self.status.handle_queries(call)).await
+            Call::Queries { call, owner } => {
+                Box::pin(self.status.handle_queries(call, owner)).await
             }
             Call::Usage { call, options } => {
                 check_sees_all(&options.caller)?;
@@ -392,10 +392,7 @@ const fn is_on_data(call: &Call) -> bool {
 fn check_sees_all(caller: &Caller) -> Result<(), ApiError> {
     match caller.restriction {
         None => Ok(()),
-        Some(_) => Err(ApiError::bad_data(
-            "this endpoint covers all series, but the request may see only some of them: \
-             M3-Restrict-By-Tags-JSON or coordinator.query.restrictTags restricts it",
-        )),
+        Some(_) => Err(ApiError::covers_all_series()),
     }
 }
 

@@ -18,10 +18,15 @@ use std::time::Duration;
 type Entry = ((String, i64), QuerySummary);
 
 impl StatusHandler {
-    pub(super) async fn handle_queries(&self, call: QueriesCall) -> Result<Reply, ApiError> {
+    /// Handles a call of a client that sees the queries of `owner`, or else all.
+    pub(super) async fn handle_queries(
+        &self,
+        call: QueriesCall,
+        owner: Option<String>,
+    ) -> Result<Reply, ApiError> {
         match call {
-            QueriesCall::Active => self.active_queries().await,
-            QueriesCall::Top { most, age_max } => self.top_queries(most, age_max).await,
+            QueriesCall::Active => self.active_queries(owner).await,
+            QueriesCall::Top { most, age_max } => self.top_queries(most, age_max, owner).await,
             QueriesCall::Cancel(id) => self.cancel(id).await,
         }
     }
@@ -57,7 +62,7 @@ impl StatusHandler {
     }
 
     /// Lists the running queries of all nodes, oldest first.
-    pub(super) async fn active_queries(&self) -> Result<Reply, ApiError> {
+    pub(super) async fn active_queries(&self, owner: Option<String>) -> Result<Reply, ApiError> {
         let mut all = self.local_active_queries().await?;
         let mut warnings = Vec::new();
         if let Some(others) = self.membership.others() {
@@ -69,6 +74,7 @@ impl StatusHandler {
             }
         }
 
+        all.retain(|query| owner.as_ref().is_none_or(|owner| *owner == query.owner));
         all.sort_by_key(|query| std::cmp::Reverse(query.duration));
         let mut json = String::new();
         let mut object = Object::begin(&mut json);
@@ -106,14 +112,19 @@ impl StatusHandler {
             }
 
             object.end();
-            ActiveQuery { duration: query.duration, json }
+            ActiveQuery { duration: query.duration, json, owner: query.params.source.owner.clone() }
         });
         Ok(listed.collect())
     }
 
-    async fn top_queries(&self, most: usize, age_max: Duration) -> Result<Reply, ApiError> {
+    async fn top_queries(
+        &self,
+        most: usize,
+        age_max: Duration,
+        owner: Option<String>,
+    ) -> Result<Reply, ApiError> {
         let mut all = Summaries::new();
-        let message = |back| Message::Queries(TrackerRequest::Ended(age_max, back));
+        let message = |back| Message::Queries(TrackerRequest::Ended(age_max, owner.clone(), back));
         let of_cores = self.core.coordinator.call_all(message).await.map_err(reject)?;
         for (query, summary) in of_cores.into_iter().flatten() {
             all.entry(query).or_default().add(&summary);

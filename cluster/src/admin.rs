@@ -11,6 +11,7 @@ mod candidates;
 mod changes;
 mod clustered;
 mod databases;
+mod first_setup;
 mod namespaces;
 mod operations;
 mod owners;
@@ -23,6 +24,7 @@ mod topics;
 
 pub use candidates::{NodeReport, Probe, Probed, UnfinishedWindows};
 pub use databases::KEY as INFLUX_DATABASES_KEY;
+pub use first_setup::NotFirstSetup;
 pub use owners::Owners;
 pub use restored::restore_registry;
 pub use rules::{RuleKind, RulesRoute};
@@ -129,6 +131,8 @@ pub struct AdminRequest {
     pub dry_run: bool,
     /// `Force: true`.
     pub force: bool,
+    /// Whether the client is no administrator, and may only create what never existed.
+    pub is_first_setup: bool,
     /// The body, decompressed.
     pub body: Vec<u8>,
 }
@@ -148,6 +152,7 @@ impl AdminRequest {
             topic: crate::topic::TOPIC_DEFAULT.to_string(),
             dry_run: false,
             force: false,
+            is_first_setup: false,
             body: Vec::new(),
         }
     }
@@ -344,7 +349,9 @@ impl Admin {
         }
 
         let scope = store::scope_of(request, &self.scope)?;
-        let reply = self.route(Call { kv, request, scope: &scope, now_ns }).await?;
+        let call = Call { kv, request, scope: &scope, now_ns };
+        first_setup::check_scope(call, &self.scope)?;
+        let reply = self.route(call).await?;
         let is_news = reply.changed && scope == self.scope;
         Ok(reply.changed(is_news))
     }

@@ -1,6 +1,8 @@
 //! Configuration errors and their locations.
 
+use crate::listeners::HOST_VARIABLE;
 use m3_io::without_path;
+use m3_metric::go_regex::RegexError;
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
@@ -53,6 +55,10 @@ pub enum ConfigError {
          another port"
     )]
     SameAddress(SocketAddr),
+    #[error("the variable {HOST_VARIABLE} is {0:?}, expected an IP address, as in 0.0.0.0 or ::")]
+    ListenHost(String),
+    #[error("http.corsOrigin (--web.cors.origin) is not a regular expression: {0}")]
+    CorsOrigin(RegexError),
     #[error(
         "retention (--retention) is for a standalone node. In a cluster all replicas need the same \
          one, so it belongs to the namespace: give it to m3ring placement init --retention"
@@ -79,8 +85,8 @@ pub enum ConfigError {
     )]
     OtlpPromotion,
     #[error(
-        "tenants.label is {0:?}. tenants.header and tenants.file need the name of the label whose \
-         values are the tenants, such as tenant: letters, digits and _, and not __name__"
+        "tenants.label is {0:?}. It must be the name of the label whose values are the tenants, \
+         which tenants.file needs too, such as tenant: letters, digits and _, and not __name__"
     )]
     TenantLabel(String),
     #[error(

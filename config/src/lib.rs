@@ -20,6 +20,7 @@ mod globs;
 mod graphite;
 mod ha;
 mod lines;
+mod listeners;
 mod m3msg;
 pub mod operator;
 mod otlp;
@@ -55,6 +56,7 @@ pub use globs::expand_glob;
 pub use graphite::{GraphiteConfig, GraphiteLimits};
 pub use ha::HaConfig;
 pub use lines::{CarbonConfig, StatsdConfig};
+pub use listeners::ListenerKind;
 pub use m3_yaml::nearest;
 pub use m3msg::M3msgConfig;
 pub use otlp::OtlpConfig;
@@ -73,17 +75,18 @@ pub use sites::{
 pub use structured::STRUCTURED;
 pub use values::{LogFormat, LogLevel};
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use listeners::on_loopback;
 use m3_aggregator::RulesDocument;
 use m3_coordinator::shared::{Dialect, QueryDefaults};
 use m3_dbnode::recent::RecentConfig;
 use m3_http::ServerLimits;
-use m3_http::api::route::AllowedOrigins;
+use m3_http::api::route::{AllowedOrigins, CorsOrigins, Exposure};
 use m3_io::driver::DriverChoice;
 use m3_metric::labels::LabelLimits;
 use m3_metric::limits::{BODY_DECODED_BYTES_MAX, QUERY_SAMPLES_MAX};
@@ -189,6 +192,10 @@ pub struct Config {
     pub http: ServerLimits,
     /// The other origins whose pages may write and administer.
     pub allowed_origins: AllowedOrigins,
+    /// The pattern for the origins whose pages may read. After loading, it is valid.
+    pub cors_origin: String,
+    /// What remote clients without credentials may do.
+    pub exposure: Exposure,
     pub body_decoded_bytes_max: usize,
     /// Resident memory at which writes and queries are rejected; 0 derives it from the memory
     /// available.
@@ -232,6 +239,10 @@ pub struct Config {
     pub operator: operator::OperatorConfig,
     /// Where the other nodes of a cluster reach this one.
     pub node_listen: SocketAddr,
+    /// Whether links between nodes may do without TLS, also beyond loopback.
+    pub allows_plaintext_peers: bool,
+    /// The keys of the listen addresses that files and flags have set.
+    pub given_addresses: BTreeSet<&'static str>,
     /// Configured keys that have no meaning here: pools and tuning of M3's runtime.
     pub ignored_keys: Vec<String>,
     /// Configured keys for features that this version lacks.
@@ -331,13 +342,12 @@ pub struct HostId {
 
 impl Default for Config {
     fn default() -> Self {
-        let any = |port| SocketAddr::from((Ipv4Addr::UNSPECIFIED, port));
         Self {
             data_dir: PathBuf::from("./m3ring_data"),
-            http_listen: any(7201),
+            http_listen: on_loopback(7201),
             more_http_listen: Vec::new(),
             route_prefix: String::new(),
-            metrics_listen: any(7203),
+            metrics_listen: on_loopback(7203),
             aggregator_listen: None,
             probes_listen: None,
             cores: None,
@@ -365,6 +375,8 @@ impl Default for Config {
                 ..ServerLimits::default()
             },
             allowed_origins: AllowedOrigins::default(),
+            cors_origin: CorsOrigins::ANY.to_owned(),
+            exposure: Exposure::default(),
             body_decoded_bytes_max: BODY_DECODED_BYTES_MAX,
             memory_limit: 0,
             series_per_namespace_max: 0,
@@ -394,9 +406,9 @@ impl Default for Config {
             ruler: ruler::RulerConfig::default(),
             scrape: scrape::ScrapeConfig::default(),
             operator: operator::OperatorConfig::default(),
-            // The default is localhost, because whoever reaches this port can read and write
-            // everything.
-            node_listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 9000)),
+            node_listen: on_loopback(9000),
+            allows_plaintext_peers: false,
+            given_addresses: BTreeSet::new(),
             ignored_keys: Vec::new(),
             unsupported_keys: Vec::new(),
             prometheus: prometheus::Findings::default(),
@@ -551,6 +563,9 @@ impl Config {
         // The kind of cluster discovery starts empty instead of at its default. An M3 file may
         // configure etcd without naming a kind, and that alone can imply a cluster.
         config.discovery.kind.clear();
+        if sources.has_prometheus_file {
+            config.exposure = Exposure::OF_PROMETHEUS;
+        }
 
         for (setting, value) in &sources.retention_flags {
             let location = Location::Flag("the command line".to_owned());
@@ -608,7 +623,9 @@ impl Config {
         config.sites.apply_defaults();
         config.sites.choose_proxies(env)?;
 
+        config.apply_default_hosts(env)?;
         config.merge_listeners()?;
+        CorsOrigins::parse(&config.cors_origin).map_err(ConfigError::CorsOrigin)?;
         if config.discovery.is_cluster() {
             config.check_for_cluster()?;
         }
@@ -618,31 +635,6 @@ impl Config {
         ruler::check(&config)?;
         config.tenants.check()?;
         Ok(config)
-    }
-
-    /// Removes duplicates among the HTTP API's listen addresses, and the listeners for other sites
-    /// and for OTLP if the API already listens on their address. Fails if the separate listener for
-    /// `/metrics` has one of the API's addresses.
-    fn merge_listeners(&mut self) -> Result<(), ConfigError> {
-        // If listen addresses overlap, the one given last wins, as for any repeated flag.
-        let mut api = vec![self.http_listen];
-        for addr in self.more_http_listen.iter().rev() {
-            if !api.iter().any(|other| values::overlap(*addr, *other)) {
-                api.insert(1, *addr);
-            }
-        }
-        self.more_http_listen = api[1..].to_vec();
-
-        let of_api = |addr: SocketAddr| {
-            let is_same = |own: &&SocketAddr| {
-                own.ip() == addr.ip() || own.ip().is_unspecified() && addr.ip().is_unspecified()
-            };
-            api.iter().filter(is_same).find(|own| values::overlap(addr, **own)).copied()
-        };
-        for listen in [&mut self.sites.listen, &mut self.otlp.grpc_listen] {
-            listen.take_if(|addr| of_api(*addr).is_some());
-        }
-        of_api(self.metrics_listen).map_or(Ok(()), |addr| Err(ConfigError::SameAddress(addr)))
     }
 
     /// The path prefix under which the API is served in addition to `/`, without a trailing slash;

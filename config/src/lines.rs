@@ -10,12 +10,11 @@ use m3_formats::statsd::mapping::{
     DefaultsDocument, MappingDocument, MappingError, Mappings, MappingsDocument,
 };
 use m3_metric::StoragePolicy;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
-/// M3's default address for carbon, used if `carbon.ingester` is present without one.
-pub(super) const CARBON_LISTEN: SocketAddr =
-    SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 7204);
+/// The address for carbon if `carbon.ingester` is present without one. The port is M3's.
+pub(super) const CARBON_LISTEN: SocketAddr = super::listeners::on_loopback(7204);
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CarbonConfig {

@@ -9,7 +9,7 @@ pub(crate) mod remotes;
 #[cfg(test)]
 mod tests;
 
-pub use flags::{Flag, FlagError, UnfollowedFlag, flag_values};
+pub use flags::{Flag, FlagError, UnfollowedFlag, flag_values, omits_receivers};
 
 use crate::findings::{bad_value, push_once};
 use crate::sites::fields::Fields;
@@ -39,25 +39,17 @@ pub struct Findings {
     /// The ignored keys and flags that affect which data is stored or who has access, each with the
     /// reason.
     pub problems: Vec<String>,
-    /// See [`Sources::has_prometheus_file`].
-    pub has_file: bool,
 }
 
 impl Findings {
     pub(super) fn add_flags(&mut self, sources: &Sources) {
         self.flags.clone_from(&sources.prometheus_flags);
-        self.has_file = sources.has_prometheus_file;
         for UnfollowedFlag { text, is_problem } in &sources.unfollowed_flags {
             push_once(&mut self.unfollowed_flags, text);
             if *is_problem {
                 push_once(&mut self.problems, text);
             }
         }
-    }
-
-    #[must_use]
-    pub fn has_listen_address(&self) -> bool {
-        self.flags.contains_key(flags::LISTEN)
     }
 }
 

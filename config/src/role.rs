@@ -5,11 +5,12 @@
 //! Invariant: a standalone node does both, whatever sections its files have.
 
 use super::findings::bad_value;
+use super::listeners::{API_KEY, on_loopback};
 use super::structured::STORAGE_LISTEN;
 use super::values::read_address;
 use super::yaml::{Node, Tree};
 use super::{Config, ConfigError, DiscoveryConfig, HostId, Setting, schema};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 
 pub(super) const AUTO: &str = "auto";
 const ALL: &str = "all";
@@ -22,7 +23,7 @@ pub(super) const WORDS: &[&str] = &[AUTO, ALL, STORAGE, COORDINATOR, AGGREGATOR]
 /// Where a coordinator without `db` finds its cluster.
 const CLUSTERS: &str = "coordinator.clusters";
 /// M3's default port of [`STORAGE_LISTEN`].
-const STORAGE_PORT: u16 = 9002;
+pub(super) const STORAGE_PORT: u16 = 9002;
 /// The host ID of every coordinator. It is not a valid host name, so no coordinator is mistaken for
 /// a replica.
 const COORDINATOR_ID: &str = "(coordinator)";
@@ -171,6 +172,7 @@ impl Sections {
 
         if !role.coordinates() && !self.has_coordinator {
             config.http_listen = self.storage_listen()?;
+            config.given_addresses.extend(self.find(STORAGE_LISTEN).map(|_| API_KEY));
             config.unsupported_keys.retain(|key| key != STORAGE_LISTEN);
         } else if role.has_shards() && self.find(STORAGE_LISTEN).is_some() {
             // Earlier releases ignored this key on a node that also coordinates, so existing files
@@ -188,7 +190,7 @@ impl Sections {
 
     fn storage_listen(&self) -> Result<SocketAddr, ConfigError> {
         let Some(given) = self.find(STORAGE_LISTEN) else {
-            return Ok((Ipv4Addr::UNSPECIFIED, STORAGE_PORT).into());
+            return Ok(on_loopback(STORAGE_PORT));
         };
         let expected = "an IP address and a port, as in 0.0.0.0:9002";
         let wrong = || bad_value(given, STORAGE_LISTEN, expected);

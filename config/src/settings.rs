@@ -133,6 +133,9 @@ impl Setting {
             Target::Duration(..) => "; the units are ms, s, m, h, d, w and y",
             _ => "",
         };
+        if matches!(self.target, Target::Address(_) | Target::Listener(_)) {
+            config.given_addresses.insert(self.names[0]);
+        }
         self.target.set(config, text).ok_or_else(|| ConfigError::BadValue {
             location,
             key: key.to_owned(),
@@ -190,9 +193,10 @@ pub static SETTINGS: &[Setting] = settings! {
     /// Whether /federate adds global.external_labels to the series that lack them. With auto it
     /// adds them if the node starts with scrape jobs and has no coordinator.rpc.remotes.
     "federation.externalLabels" => OneOf(federation_labels, super::FEDERATION_LABELS);
-    /// Listen address of the HTTP API and the web UI.
+    /// Listen address of the HTTP API and the web UI. By default only this machine can connect, by
+    /// IPv4 and IPv6. 0.0.0.0:7201 opens the port to others.
     "coordinator.listenAddress", flag "http.listen" => Address(http_listen);
-    /// Listen address of the node's own /metrics.
+    /// Listen address of the node's own /metrics. By default it has the host of the API's address.
     "coordinator.metrics.prometheus.listenAddress"
         | "db.metrics.prometheus.listenAddress", flag "metrics.listen" => Address(metrics_listen);
     /// Listen address of an aggregator's endpoints /health, /status (whether it is the leader) and
@@ -201,6 +205,18 @@ pub static SETTINGS: &[Setting] = settings! {
     /// File with users, permissions and TLS certificates, in the format of Prometheus' exporters.
     /// Without it, authentication and TLS are off.
     "web.configFile", flag "web.config.file" => File(web_config_file);
+    /// Whether remote clients without credentials, and users who are only in basic_auth_users, may
+    /// delete series and administer the node.
+    "web.enableAdminApi", flag "web.enable-admin-api" => Flag(exposure.has_admin_api);
+    /// Whether remote clients without credentials, and users who are only in basic_auth_users, may
+    /// reload rule files and scrape jobs.
+    "web.enableLifecycle" => Flag(exposure.has_lifecycle);
+    /// Whether remote clients without credentials, and users who are only in basic_auth_users, may
+    /// write by any protocol but OTLP. With --config.file the default is false.
+    "web.enableRemoteWriteReceiver" => Flag(exposure.has_write_receiver);
+    /// Whether remote clients without credentials, and users who are only in basic_auth_users, may
+    /// write by OTLP. With --config.file the default is false.
+    "web.enableOtlpReceiver" => Flag(exposure.has_otlp_receiver);
     /// File with relabeling rules for all writes, in the format of Prometheus'
     /// metric_relabel_configs. A change takes effect within seconds.
     "relabel.configFile", flag "relabel.config.file" => File(relabel_config_file);
@@ -369,7 +385,8 @@ pub static SETTINGS: &[Setting] = settings! {
     /// The label whose values are the tenants. Series without it belong to the tenant anonymous.
     /// If it is empty, there are no limits or usage figures by tenant.
     "tenants.label", flag "tenants.label" => Text(tenants.label);
-    /// Whether the header X-Scope-OrgID names the tenant of a request.
+    /// Whether the header X-Scope-OrgID names the tenant of a request. Without tenants.label, a
+    /// request that names a tenant is rejected. If false, the header is ignored.
     "tenants.header", flag "tenants.header" => Flag(tenants.has_header);
     /// A file with the limits of tenants, in the form of Mimir's overrides. It is reloaded when it
     /// changes.
@@ -421,8 +438,11 @@ pub static SETTINGS: &[Setting] = settings! {
     /// addition to their usual paths. If it is empty, the path of ruler.externalUrl is used.
     "http.routePrefix" => Text(route_prefix);
     /// Origins whose web pages may write, delete and administer through a browser, besides the
-    /// node's own. Pages of every origin may read.
+    /// node's own.
     "http.allowedOrigins", flag "http.allowedOrigins" => Origins(allowed_origins);
+    /// A regular expression for the origins whose web pages may read, besides the node's own. It
+    /// must match the whole origin.
+    "http.corsOrigin" => Text(cors_origin);
     /// Maximum size of a request line and its headers; a larger request gets 431.
     "http.headBytesMax" => Size(http.head_bytes, 1 << 10, 1 << 20);
     /// Maximum size of a request body before decompression; a larger one gets 413.
@@ -657,10 +677,13 @@ pub static SETTINGS: &[Setting] = settings! {
     /// older than this no longer changes the downsampled values.
     "aggregator.inputRetention" | "m3aggregator.aggregator.inputRetention" =>
         Duration(input_retention, MINUTE, EVER);
-    /// Listen address for the other nodes of a cluster. Without tls_cluster_config, anyone who
-    /// reaches it can read and write. A standalone node does not listen on it, and only shows the
-    /// port in its placement.
+    /// Listen address for the other nodes of a cluster. Any but a loopback address requires
+    /// tls_cluster_config or peers.allowPlaintext. A standalone node does not listen on it, and
+    /// only shows the port in its placement.
     "db.listenAddress" => Address(node_listen);
+    /// Whether the nodes of a cluster may connect without TLS. Whoever reaches db.listenAddress can
+    /// then read, write and delete. With tls_cluster_config, a node uses TLS where the other can.
+    "peers.allowPlaintext", flag "peers.allowPlaintext" => Flag(allows_plaintext_peers);
     /// Whether the node is standalone (m3db_single_node) or part of a cluster with its placement
     /// and namespaces in etcd (m3db_cluster). With config, the keys under db.discovery.config
     /// decide, as in M3.

@@ -64,7 +64,11 @@ impl Config {
         };
 
         let plain = SETTINGS.iter().filter(|setting| is_shared(setting.names[0]));
-        let plain = plain.map(|setting| (setting.names[0], setting.value(self)));
+        let plain = plain.map(|setting| match setting.names[0] {
+            // Without a label, the header names a tenant on no node.
+            key @ "tenants.header" if self.tenants.label.is_empty() => (key, false.to_string()),
+            key => (key, setting.value(self)),
+        });
         let lists = STRUCTURED.iter().filter(|setting| is_shared(setting.key));
         let lists = lists.map(|setting| (setting.key, (setting.print)(self).unwrap_or_default()));
         let lists = lists.flat_map(|(key, text)| match key {

@@ -55,8 +55,9 @@ fn nested(key: &str, value: &str) -> String {
 #[track_caller]
 fn assert_loads_back(config: &Config) {
     let mut again = load(&config.text()).unwrap();
-    // The printed configuration states the role explicitly, instead of the keys that implied it.
+    // The printed configuration states the role and the addresses, even where they were implied.
     again.role.is_by_clusters = config.role.is_by_clusters;
+    again.given_addresses.clone_from(&config.given_addresses);
     assert_eq!(again, *config);
 }
 

@@ -233,8 +233,8 @@ pub static STRUCTURED: &[Structured] = &[
     Structured {
         key: STORAGE_LISTEN,
         about: "HTTP listen address of a storage node that has no coordinator section; if it is \
-                not set, 0.0.0.0:9002 is used. A cluster node that has that section serves only \
-                the health probes of m3db-operator on this address.",
+                not set, port 9002 on loopback is used. A cluster node that has that section serves \
+                only the health probes of m3db-operator on this address.",
         expected: "an IP address and a port",
         read: |config, _, _| {
             // The value is read in `role` once the node's role is known, which then removes this

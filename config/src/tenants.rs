@@ -52,7 +52,7 @@ impl Default for TenantsConfig {
     fn default() -> Self {
         Self {
             label: String::new(),
-            has_header: false,
+            has_header: true,
             file: None,
             is_enforced: true,
             max: 10_000,
@@ -64,7 +64,7 @@ impl Default for TenantsConfig {
 impl TenantsConfig {
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         let label = &self.label;
-        let is_unused = label.is_empty() && !self.has_header && self.file.is_none();
+        let is_unused = label.is_empty() && self.file.is_none();
         let is_name = label.starts_with(|first: char| !first.is_ascii_digit())
             && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
 

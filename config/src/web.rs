@@ -41,8 +41,6 @@ pub const NAME_BYTES_MAX: usize = 256;
 /// Maximum number of labels in one user's tenant restriction.
 pub const LABELS_MAX: usize = 16;
 
-/// Maximum number of user names in one warning.
-const NAMES_SHOWN_MAX: usize = 20;
 /// The prefix of a token's hash.
 const SHA256: &str = "sha256:";
 const SECTIONS: [&str; 6] =
@@ -87,8 +85,6 @@ pub struct Account {
     /// The bcrypt hash of the password.
     pub password: Option<String>,
     pub tokens: Vec<TokenHash>,
-    /// Whether `users` lists the user. An unlisted user has all permissions.
-    pub is_listed: bool,
 }
 
 impl WebConfig {
@@ -132,35 +128,11 @@ impl WebConfig {
         !self.accounts.is_empty()
     }
 
-    /// A warning about access that is granted by omission: the file is empty, or users are
-    /// administrators because `users` does not list them.
+    /// A warning if the file is empty, which is probably a mistake.
     #[must_use]
-    pub fn warning(&self) -> Option<String> {
-        if *self == Self::default() {
-            return Some(
-                "the web configuration is empty, so there is no TLS and no authentication"
-                    .to_owned(),
-            );
-        }
-
-        let unlisted = self.accounts.iter().filter(|account| !account.is_listed);
-        let mut names: Vec<_> = unlisted.map(|account| account.user.name.as_str()).collect();
-        names.sort_unstable();
-
-        let more = match names.len().saturating_sub(NAMES_SHOWN_MAX) {
-            0 => String::new(),
-            more => format!(" and {more} more"),
-        };
-        names.truncate(NAMES_SHOWN_MAX);
-
-        (!names.is_empty()).then(|| {
-            format!(
-                "these users are in basic_auth_users but not in users, so they are administrators \
-                 who may read, write and delete everything: {}{more}. List them in users with their \
-                 rights, or remove their passwords",
-                names.join(", ")
-            )
-        })
+    pub fn warning(&self) -> Option<&'static str> {
+        let words = "the web configuration is empty, so there is no TLS and no authentication";
+        (*self == Self::default()).then_some(words)
     }
 }
 
@@ -172,7 +144,7 @@ impl fmt::Display for WebConfig {
         let all = self.accounts.len();
         let tenants = count(|one| one.user.is_tenant_restricted());
         match all {
-            0 => f.write_str("no authentication: everybody may read, write and delete")?,
+            0 => f.write_str("no authentication")?,
             1 => f.write_str("1 user")?,
             _ => write!(f, "{all} users")?,
         }
@@ -180,16 +152,15 @@ impl fmt::Display for WebConfig {
         if tenants > 0 {
             write!(f, ", {tenants} of them restricted to a tenant")?;
         }
-        f.write_str(if self.tls.is_some() { ", with TLS" } else { "" })?;
-        f.write_str(if self.cluster_tls.is_some() { "; nodes need certificates" } else { "" })
+        f.write_str(if self.tls.is_some() { ", with TLS" } else { "" })
     }
 }
 
 /// A user name, its location, and a value that belongs to it.
 type Named<T> = (String, Location, T);
 
-/// Joins the passwords with the entries of `users`. A user who has only a password gets all
-/// permissions, as in Prometheus.
+/// Joins the passwords with the entries of `users`. A user who has only a password gets no
+/// permissions of their own.
 fn join(
     mut passwords: Vec<Named<String>>,
     users: Vec<Named<Account>>,
@@ -207,15 +178,9 @@ fn join(
     }
 
     accounts.extend(passwords.into_iter().map(|(name, _, hash)| Account {
-        user: Arc::new(User {
-            name,
-            permissions: Permissions::ALL,
-            tenant: Tenant::default(),
-            tenants: None,
-        }),
+        user: Arc::new(User { name, permissions: None, tenant: Tenant::default(), tenants: None }),
         password: Some(hash),
         tokens: Vec::new(),
-        is_listed: false,
     }));
     Ok(accounts)
 }
@@ -288,12 +253,12 @@ fn read_user(user: &Entry, key: &str) -> Result<Account, ConfigError> {
         }
     }
 
-    let Some(permissions) = permissions else {
+    if permissions.is_none() {
         let words = "does not say what the user may do, as in rights: [read, write, admin]";
         return Err(wrong(user.location(), key, words));
-    };
+    }
     let user = Arc::new(User { name: user.key.clone(), permissions, tenant, tenants: None });
-    Ok(Account { user, password: None, tokens, is_listed: true })
+    Ok(Account { user, password: None, tokens })
 }
 
 fn read_permissions(tree: &Tree, key: &str) -> Result<Permissions, ConfigError> {

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// Ended queries that a core remembers.
 pub const ENDED_MAX: usize = 8192;
-/// The limit on the total size of their texts, in bytes.
+/// The limit on the total size of their texts and owners, in bytes.
 const ENDED_BYTES_MAX: usize = 4 << 20;
 /// A query's text is truncated to this many bytes in lists and in the log.
 const TEXT_BYTES_MAX: usize = 4096;
@@ -109,8 +109,8 @@ pub type Summaries = HashMap<(String, i64), QuerySummary>;
 pub enum TrackerRequest {
     /// List the running queries.
     Running(ReplyTo<Vec<RunningQuery>>),
-    /// Summarize the queries that ended within this time.
-    Ended(Duration, ReplyTo<Summaries>),
+    /// Summarize the queries that ended within this time, of one owner or of all.
+    Ended(Duration, Option<String>, ReplyTo<Summaries>),
     /// Cancel the query with this id. The response is whether there was one.
     Cancel(u64, ReplyTo<bool>),
 }
@@ -138,10 +138,17 @@ struct Running {
 
 struct Ended {
     text: String,
+    owner: String,
     range_s: i64,
     at: Monotonic,
     duration: Duration,
     memory_bytes: u64,
+}
+
+impl Ended {
+    const fn bytes(&self) -> usize {
+        self.text.len() + self.owner.len()
+    }
 }
 
 /// The queries of one core.
@@ -217,7 +224,9 @@ impl Queries {
                 });
                 back.send(list.collect());
             }
-            TrackerRequest::Ended(age_max, back) => back.send(self.summaries(age_max)),
+            TrackerRequest::Ended(age_max, owner, back) => {
+                back.send(self.summaries(age_max, owner.as_deref()))
+            }
             TrackerRequest::Cancel(id, back) => {
                 let running = self.running.borrow();
                 let found = running.get(&id);
@@ -227,11 +236,12 @@ impl Queries {
         }
     }
 
-    fn summaries(&self, age_max: Duration) -> Summaries {
+    fn summaries(&self, age_max: Duration, owner: Option<&str>) -> Summaries {
         let now = time::now();
         let mut summaries = Summaries::new();
         let ended = self.ended.borrow();
-        for query in ended.iter().rev().take_while(|query| now.since(query.at) <= age_max) {
+        let recent = ended.iter().rev().take_while(|query| now.since(query.at) <= age_max);
+        for query in recent.filter(|query| owner.is_none_or(|owner| owner == query.owner)) {
             let summary = summaries.entry((query.text.clone(), query.range_s)).or_default();
             summary.add(&QuerySummary {
                 count: 1,
@@ -260,11 +270,13 @@ impl Queries {
 
         let range_s = params.end_ms.saturating_sub(params.start_ms) / 1000;
         let mut ended = self.ended.borrow_mut();
-        self.ended_bytes.set(self.ended_bytes.get() + params.text.len());
-        ended.push_back(Ended { text: params.text, range_s, at: now, duration, memory_bytes });
+        let owner = params.source.owner;
+        let query = Ended { text: params.text, owner, range_s, at: now, duration, memory_bytes };
+        self.ended_bytes.set(self.ended_bytes.get() + query.bytes());
+        ended.push_back(query);
         while ended.len() > ENDED_MAX || self.ended_bytes.get() > ENDED_BYTES_MAX {
             let Some(oldest) = ended.pop_front() else { break };
-            self.ended_bytes.set(self.ended_bytes.get() - oldest.text.len());
+            self.ended_bytes.set(self.ended_bytes.get() - oldest.bytes());
         }
     }
 }
@@ -362,7 +374,7 @@ mod tests {
 
     fn ended(queries: &Queries) -> Summaries {
         let (back, mut pending) = oneshot();
-        queries.handle(TrackerRequest::Ended(Duration::MAX, back));
+        queries.handle(TrackerRequest::Ended(Duration::MAX, None, back));
         pending.try_take().unwrap().unwrap()
     }
 

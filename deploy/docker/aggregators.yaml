@@ -1,13 +1,15 @@
 # Adds an aggregator tier of one pair, g and h, to the cluster of cluster.yaml:
 #   docker compose -f deploy/docker/cluster.yaml -f deploy/docker/aggregators.yaml up --build
 #
-# Create a namespace that gets every series at a resolution of 10 seconds, and see which aggregator computes its windows:
-#   curl http://localhost:7201/api/v1/services/m3db/namespace -d '{"name":"10s","options":{
+# Create a namespace that gets every series at a resolution of 10 seconds, and see which aggregator computes its windows.
+# A second namespace needs a local client, so curl runs in the network of a node:
+#   docker run --rm --network "container:$(docker compose -f deploy/docker/cluster.yaml ps -q a)" curlimages/curl \
+#        http://localhost:7201/api/v1/services/m3db/namespace -d '{"name":"10s","options":{
 #        "retentionOptions":{"retentionPeriodDuration":"48h","blockSizeDuration":"2h","bufferPastDuration":"10m","bufferFutureDuration":"2m"},
 #        "aggregationOptions":{"aggregations":[{"aggregated":true,"attributes":{"resolutionDuration":"10s","downsampleOptions":{"all":true}}}]}}}'
 #   docker compose -f deploy/docker/cluster.yaml exec a /m3ring cluster status
 #
-# M3's /health, /status and /resign are on port 6001 for g, and on 6011 for h.
+# M3's /health and /status are on port 6001 for g, and on 6011 for h.
 x-aggregator: &aggregator
   image: m3ring
   build: ../..
@@ -26,13 +28,15 @@ services:
   g:
     <<: *aggregator
     environment: {ID: g}
-    ports: ["6001:6001"]
-    volumes: ["g_data:/var/lib/m3db", "./cluster-node.yml:/etc/m3dbnode/m3dbnode.yml:ro"]
+    ports: ["127.0.0.1:6001:6001"]
+    volumes: ["g_data:/var/lib/m3db", "./cluster-node.yml:/etc/m3dbnode/m3dbnode.yml:ro",
+      "./cluster-web.yml:/etc/m3dbnode/web.yml:ro", "certificate:/etc/cluster:ro"]
   h:
     <<: *aggregator
     environment: {ID: h}
-    ports: ["6011:6001"]
-    volumes: ["h_data:/var/lib/m3db", "./cluster-node.yml:/etc/m3dbnode/m3dbnode.yml:ro"]
+    ports: ["127.0.0.1:6011:6001"]
+    volumes: ["h_data:/var/lib/m3db", "./cluster-node.yml:/etc/m3dbnode/m3dbnode.yml:ro",
+      "./cluster-web.yml:/etc/m3dbnode/web.yml:ro", "certificate:/etc/cluster:ro"]
 
   # Creates the tier unless it exists, and exits. It fails, and is restarted, until all nodes are up.
   create-tier:

@@ -7,4 +7,11 @@ db:
   listenAddress: 0.0.0.0:9000
   discovery:
     type: m3db_cluster
-    m3dbCluster: {env: default_env, endpoints: ["etcd:2379"]}
+    m3dbCluster:
+      env: default_env
+      endpoints: ["etcd:2379"]
+      tls:
+        caCrtPath: /etc/cluster/cluster.pem
+        crtPath: /etc/cluster/cluster.pem
+        keyPath: /etc/cluster/cluster.key
+web: {configFile: /etc/m3dbnode/web.yml}

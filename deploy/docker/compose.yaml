@@ -7,7 +7,7 @@ services:
     image: m3ring
     build: ../..
     restart: unless-stopped
-    ports: ["7201:7201", "7203:7203"]
+    ports: ["127.0.0.1:7201:7201", "127.0.0.1:7203:7203"]
     volumes:
       - m3db_data:/var/lib/m3db
       - ./node.yml:/etc/m3dbnode/m3dbnode.yml:ro
@@ -27,7 +27,7 @@ services:
     image: prom/prometheus:v3.5.0
     restart: unless-stopped
     depends_on: [m3ring]
-    ports: ["9090:9090"]
+    ports: ["127.0.0.1:9090:9090"]
     volumes:
       - ./prometheus.yml:/etc/prometheus/prometheus.yml:ro
       - ../alerts/m3ring.yml:/etc/prometheus/m3ring.yml:ro
@@ -36,7 +36,7 @@ services:
   alertmanager:
     image: prom/alertmanager:v0.28.1
     restart: unless-stopped
-    ports: ["9093:9093"]
+    ports: ["127.0.0.1:9093:9093"]
     volumes:
       - ./alertmanager.yml:/etc/alertmanager/alertmanager.yml:ro
       - alertmanager_data:/alertmanager
@@ -45,7 +45,7 @@ services:
     image: grafana/grafana:12.1.0
     restart: unless-stopped
     depends_on: [m3ring]
-    ports: ["3000:3000"]
+    ports: ["127.0.0.1:3000:3000"]
     volumes:
       - ./grafana/provisioning:/etc/grafana/provisioning:ro
       - ../grafana:/var/lib/grafana/dashboards:ro

@@ -6,7 +6,7 @@ services:
     image: m3ring
     build: ../..
     restart: unless-stopped
-    ports: ["7201:7201", "7203:7203"]
+    ports: ["127.0.0.1:7201:7201", "127.0.0.1:7203:7203"]
     volumes:
       - m3db_data:/var/lib/m3db
     read_only: true
@@ -24,7 +24,7 @@ services:
     image: otel/opentelemetry-collector:0.165.0
     restart: unless-stopped
     depends_on: [m3ring]
-    ports: ["4317:4317", "4318:4318"]
+    ports: ["127.0.0.1:4317:4317", "127.0.0.1:4318:4318"]
     volumes:
       - ./collector.yml:/etc/otelcol/config.yaml:ro
 

@@ -23,21 +23,21 @@ services:
   eu:
     <<: *node
     environment: {OTHER: us}
-    ports: ["7201:7201"]
+    ports: ["127.0.0.1:7201:7201"]
     volumes: ["eu_data:/var/lib/m3db", "./sites-node.yml:/etc/m3dbnode/m3dbnode.yml:ro"]
     # The name in Grafana's data source.
     networks: {default: {aliases: [m3ring]}}
   us:
     <<: *node
     environment: {OTHER: eu}
-    ports: ["7301:7201"]
+    ports: ["127.0.0.1:7301:7201"]
     volumes: ["us_data:/var/lib/m3db", "./sites-node.yml:/etc/m3dbnode/m3dbnode.yml:ro"]
 
   prometheus:
     image: prom/prometheus:v3.5.0
     restart: unless-stopped
     depends_on: [eu, us]
-    ports: ["9090:9090"]
+    ports: ["127.0.0.1:9090:9090"]
     volumes:
       - ./sites-prometheus.yml:/etc/prometheus/prometheus.yml:ro
       - ../alerts/m3ring.yml:/etc/prometheus/m3ring.yml:ro
@@ -47,7 +47,7 @@ services:
     image: grafana/grafana:12.1.0
     restart: unless-stopped
     depends_on: [eu]
-    ports: ["3000:3000"]
+    ports: ["127.0.0.1:3000:3000"]
     volumes:
       - ./grafana/provisioning:/etc/grafana/provisioning:ro
       - ../grafana:/var/lib/grafana/dashboards:ro

@@ -32,13 +32,13 @@ layer() {
 config() {
   jq -nS --arg arch "$arch" --arg created "$created" --arg diff "$1" --arg user "$(word USER)" --arg dir "$(word WORKDIR)" \
     --arg volume "$(word VOLUME)" --arg ports "$(word EXPOSE)" --arg signal "$(word STOPSIGNAL)" \
-    --arg labels "$(word LABEL)" --arg health "$(word HEALTHCHECK)" --arg version "$version" \
+    --arg labels "$(word LABEL)" --arg health "$(word HEALTHCHECK)" --arg version "$version" --arg env "$(word ENV)" \
     --argjson entrypoint "$(word ENTRYPOINT)" --argjson cmd "$(word CMD)" '
     def seconds(name): $health | capture("--" + name + "=(?<n>[0-9]+)s").n | tonumber * 1000000000;
     {architecture: $arch, os: "linux", created: $created,
      config: {
        User: $user, WorkingDir: $dir, StopSignal: $signal, Entrypoint: $entrypoint, Cmd: $cmd,
-       Env: ["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"],
+       Env: ["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", $env],
        Volumes: {($volume): {}},
        ExposedPorts: ($ports | split(" ") | map({(. + "/tcp"): {}}) | add),
        Labels: ([$labels | scan("([^ =]+)=\"([^\"]*)\"") | {(.[0]): .[1]}] | add

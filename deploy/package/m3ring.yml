@@ -5,8 +5,6 @@
 # ReadWritePaths= (systemctl edit m3ring).
 dataDir: /var/lib/m3ring
 
+# Only this machine can connect, until you give another address. Remote clients may then read and write, but not administer.
 #coordinator:
-#  listenAddress: 127.0.0.1:7201     # the API, by default on all addresses
-#  metrics:
-#    prometheus:
-#      listenAddress: 127.0.0.1:7203
+#  listenAddress: 0.0.0.0:7201

@@ -176,7 +176,7 @@ ruler.files.a={"rules":[]} groups
 ruler.alertmanagers=["alertmanager:9093"] alertmanagers
 ruler.externalUrl="m3ring.example.com" externalUrl
 ruler.existingConfigMaps=["r"],args=["--rules=r.yml"] remove ruler.files from config and args
-tenants.header=true tenants.header needs tenants.label
+networkPolicy.enabled="yes" enabled
 tenants.overrides.a.ingestion_rate=1 tenants.overrides needs tenants.label
 tenants.label="a-b" label
 tenants.label="team",tenants.defaults.max_series=1 max_series
@@ -204,10 +204,11 @@ objects() {
   helm template one "$@" 2>"$work/helm.log" | yq -s 'map(values)' || fail "helm template $*: $(cat "$work/helm.log")"
 }
 
-# workload CHART VALUES HELM-OPTION...: the objects, one on each line, without the chart's version.
+# workload CHART VALUES HELM-OPTION...: the objects, one on each line, without the chart's version and a new certificate.
 workload() {
   objects "$1" -f "${@:2}" --kube-version 1.30.0 | jq -cS --arg image "m3ring:$(sed -n 's/^appVersion: //p' "$1/Chart.yaml")" 'sort_by(.kind, .metadata.name)[] |
-    del(.. | objects | .["app.kubernetes.io/version", "helm.sh/chart", "m3ring/revision"]) | (.. | select(. == $image)) = "m3ring:VERSION"'
+    del(.. | objects | .["app.kubernetes.io/version", "helm.sh/chart", "m3ring/revision"]) | del(.data["web.yml"]) |
+    (.. | select(. == $image)) = "m3ring:VERSION"'
 }
 
 # Each earlier-*.jsonl is the workload for values from before the chart had an etcd and other roles. A difference would restart
@@ -219,7 +220,7 @@ chart_keeps_workloads() {
   cp deploy/test/values/earlier-defaults.yaml "$work/reused/values.yaml"
   for values in deploy/test/values/earlier-*.yaml; do
     for chart in deploy/helm/m3ring "$work/reused"; do
-      former_defaults=resources.requests.memory=2Gi,cluster.rollout.enabled=false
+      former_defaults=resources.requests.memory=2Gi,cluster.rollout.enabled=false,networkPolicy.enabled=false
       [ "$chart" != "$work/reused" ] || former_defaults=
       workload "$chart" "$values" --set "$former_defaults" >"$work/workload.jsonl"
       cmp -s "${values%.yaml}.jsonl" "$work/workload.jsonl" ||
@@ -537,9 +538,11 @@ END
 upgrade_with_pods() {
   if [ ! -d "$work/live" ]; then
     cp -rL deploy/helm/m3ring "$work/live"
-    sed -i 's/lookup "v1" "Pod" [^ ]* ""/.root.Values.global/; s/lookup "v1" "ConfigMap" [^ ]*/get $.root.Values.global.maps/' "$work"/live/templates/*
+    sed -i 's/lookup "v1" "Pod" [^ ]* ""/.root.Values.global/; s/lookup "v1" "ConfigMap" [^ ]*/get $.root.Values.global.maps/
+      s/lookup "v1" "Secret" [^ ]* $name/$.Values.global.secret/' "$work"/live/templates/*
   fi
-  jq --arg unready "^one-m3ring-($1)\$" '{global: {maps: map(select(.kind == "ConfigMap")) | INDEX(.metadata.name), items: [.[] |
+  jq --arg unready "^one-m3ring-($1)\$" '{global: {maps: map(select(.kind == "ConfigMap")) | INDEX(.metadata.name),
+    secret: (map(select(.kind == "Secret"))[0] // {}), items: [.[] |
     select(.kind == "StatefulSet") | "\(.metadata.name)-\(range(.spec.replicas))" as $name | .spec.template | .metadata.name = $name |
     .status.conditions = [{type: "Ready", status: (if $name | test($unready) then "False" else "True" end)}]]}}' "$work/installed.json" |
     helm template one "$work/live" -f - "${@:2}" >"$work/upgraded.yaml" 2>"$work/helm.log"
@@ -551,6 +554,8 @@ chart_keeps_configurations() {
   upgrade_with_pods none --set "$common,config.typo=1" || fail "$(cat "$work/helm.log")"
   yq -s 'map(values)' "$work/upgraded.yaml" | jq -s . "$work/installed.json" - >"$work/upgraded.json"
   all_true "$work/upgraded.json" <<'END'
+map(kind("Secret")) | .[0] == .[1] and (.[0][0].data["web.yml"] | @base64d | contains("PRIVATE KEY"))
+.[0] | any(kind("NetworkPolicy")[].spec.ingress[]; .ports == [{port: 9000}] and .from)
 map(kind("ConfigMap")) | .[0] - .[1] == [] and (.[1] | unique_by(.metadata.name) | length == 2)
 .[1] | [pod("one-m3ring").spec.volumes[0].configMap.name] == map(select(.data["m3dbnode.yml"] // "" | contains("typo")).metadata.name)
 END
@@ -581,6 +586,11 @@ none cluster.enabled=false,aggregator.replicas=0 would replace a running cluster
 .* cluster.enabled=false,aggregator.replicas=0 accepted
 none cluster.enabled=false,aggregator.replicas=0,cluster.upgradeChecks=false accepted
 END
+
+  objects deploy/helm/m3ring --set $common,config.web.configFile=own.yml >"$work/installed.json"
+  ! upgrade_with_pods none --set $common || fail "an upgrade cuts off the pods without the certificate"
+  grep -qF 'set tls.allowPlaintext=true' "$work/helm.log" || fail "an upgrade to TLS: $(cat "$work/helm.log")"
+  upgrade_with_pods none --set $common,tls.allowPlaintext=true || fail "an upgrade with plaintext: $(cat "$work/helm.log")"
 
   objects deploy/helm/m3ring >"$work/installed.json"
   upgrade_with_pods none --set fullnameOverride=other || fail "an upgrade of one node: $(cat "$work/helm.log")"

@@ -88,21 +88,38 @@ compose_evaluates_rules() {
   ok "the Compose node records a series, and its alert reaches Alertmanager"
 }
 
+# create_member NAME: a node of the Compose cluster, with its configuration, its web configuration and the certificate.
+create_member() {
+  local from to
+  create_container "$1" "$1" <"deploy/docker/$(jq -r ".$1.volumes[1] | split(\":\")[0]" "$work/services.json")"
+  IFS=: read -r from to _ < <(jq -r ".$1.volumes[2]" "$work/services.json")
+  sed "s#/etc/#$work/$1&#" "deploy/docker/$from" >"$work/$1$to"
+  IFS=: read -r from to _ < <(jq -r ".$1.volumes[3]" "$work/services.json")
+  ln -s "$work/$from" "$work/$1$to"
+}
+
 compose_runs_a_cluster() {
   local file=deploy/docker/cluster.yaml name words commands=0
   start_network
   yq .services $file >"$work/services.json"
-  mapfile -t words < <(jq -r --arg dir "$work/etcd" '.etcd.command[] | sub("^/etcd$"; $dir)' "$work/services.json")
+  mapfile -t words < <(jq -r --arg dir "$work/certificate" '.certificate.command[] | sub("^/var/lib/m3db$"; $dir)' "$work/services.json")
+  "$program" "${words[@]}" >/dev/null
+  mapfile -t words < <(jq -r --arg work "$work" '.etcd.command[] | sub("^/etcd$"; "\($work)/etcd") |
+    sub("^/etc/cluster"; "\($work)/certificate")' "$work/services.json")
   "${words[@]}" >"$work/etcd.log" 2>&1 &
   for name in a b c d; do
     grep -qF "\"$name:7203\"" deploy/docker/cluster-prometheus.yml || fail "Prometheus does not scrape $name"
-    create_container $name $name <"deploy/docker/$(jq -r ".$name.volumes[1] | split(\":\")[0]" "$work/services.json")"
+    create_member $name
     ID=$(jq -r ".$name.environment.ID" "$work/services.json") m3ring_in $name -f /etc/m3dbnode/m3dbnode.yml >"$work/$name.log" 2>&1 &
   done
   mapfile -t words < <(jq -r '.create.command[]' "$work/services.json")
   M3RING_URL=$(jq -r .create.environment.M3RING_URL "$work/services.json") eventually "$program" "${words[@]}"
   eventually has_members a "a b c"
   eventually write_series a
+  [ "$(curl -s -o /dev/null -w '%{http_code}' -X DELETE http://a:7201/api/v1/services/m3db/placement)" = 403 ] ||
+    fail "another container can delete the placement"
+  ! etcdctl --endpoints https://etcd:2379 --cacert "$work/certificate/cluster.pem" --command-timeout 1s get a >"$work/attempt" 2>&1 ||
+    fail "etcd needs no certificate"
   eventually m3ring_in d health
   while read -ra words; do
     m3ring_in "${words[@]}" >>"$work/commands.log" 2>&1 </dev/null || fail "the header's command ${words[*]}"
@@ -130,13 +147,13 @@ compose_runs_a_tier() {
   yq .services $file >"$work/services.json"
   for name in g h; do
     grep -qF "\"$name:7203\"" deploy/docker/aggregators-targets.yml || fail "Prometheus does not scrape $name"
-    create_container $name $name <"deploy/docker/$(jq -r ".$name.volumes[1] | split(\":\")[0]" "$work/services.json")"
+    create_member $name
     mapfile -t words < <(jq -r ".$name.command[]" "$work/services.json")
     ID=$(jq -r ".$name.environment.ID" "$work/services.json") m3ring_in $name "${words[@]/0.0.0.0/${address[$name]}}" >"$work/$name.log" 2>&1 &
   done
   mapfile -t words < <(jq -r '.["create-tier"].command[]' "$work/services.json")
   M3RING_URL=$(jq -r '.["create-tier"].environment.M3RING_URL' "$work/services.json") eventually "$program" "${words[@]}"
-  command=$(sed -n 's|^#   curl http://localhost|curl -sS --fail-with-body http://a|p; s|^#        ||p' $file)
+  command=$(sed -n 's|^#        http://localhost|curl -sS --fail-with-body --connect-to ::a: http://localhost|p; s|^#        ||p' $file)
   sh -c "${command:?the header of $file creates no namespace}" >"$work/attempt" 2>&1 || fail "$command: $(cat "$work/attempt")"
   # A window that ends this late has begun after the switch.
   eventually has_windows_of_the_tier $(($(date +%s) + 20))
@@ -257,6 +274,8 @@ chart_runs_a_cluster() {
   start_network
   start_secured_etcd
   render 3
+  # An upgrade keeps this secret, since Helm looks it up.
+  rendered '.Secret.data["web.yml"] | @base64d' | install -D /dev/stdin "$work/secrets/one-m3ring-web/web.yml"
   for ordinal in 0 1 2; do start_pod $ordinal; done
   for ordinal in 0 1 2; do eventually probe startup $ordinal; done
   is_unready 0 >"$work/attempt" 2>&1 || fail "a pod is ready without a placement"

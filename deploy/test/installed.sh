@@ -203,9 +203,14 @@ upgrades_over_stored_data() {
   local stored
   for stored in tests/stored/*/; do
     inside systemctl stop m3ring
-    inside sh -c "rm -rf $data/*"
+    inside find $data -mindepth 1 -delete
     tar -I zstd --strip-components=1 --no-same-owner -xf "$stored/data.tar.zst" -C "$root$data"
     inside chown -R m3ring:m3ring $data
+    if ! grep -q '^coordinator:' "$root/etc/m3ring/m3ring.yml"; then
+      dpkg_inside -i /tmp/m3ring.deb
+      grep -q -e '--http.listen 0.0.0.0:7201' "$work/dpkg" || fail "an upgrade would cut senders off unnoticed: $(cat "$work/dpkg")"
+      echo 'coordinator: {listenAddress: 127.0.0.1:7201}' >>"$root/etc/m3ring/m3ring.yml"
+    fi
     inside systemctl start m3ring
     serves "on the data of $(basename "$stored")"
     dpkg_inside -i /tmp/m3ring.deb

@@ -193,7 +193,7 @@ remove_release() {
 installs() {
   local page
   prepare fresh
-  release $chart --set image.tag=new,kubernetes.discovery.enabled=true,operator.prometheus=k8s
+  release $chart --set image.tag=new,kubernetes.discovery.enabled=true,tls.allowPlaintext=true,operator.prometheus=k8s
   scrapes_everything
   within 60 holds 'count(up{job=~"kubernetes-(apiservers|nodes|nodes-cadvisor)"} == 1) == 3'
   ok "the chart installs a cluster, which scrapes the control plane, an annotated pod and a ServiceMonitor's, and pages"
@@ -224,10 +224,10 @@ upgrades() {
   ok "an upgrade from the released chart turns on discovery, and causes no false page"
 
   # The operator's external label makes a new alert of the one that has paged, so the ServiceMonitor's is compared.
-  release $chart --reuse-values --set operator.prometheus=k8s
+  release $chart --reuse-values --set operator.prometheus=k8s,tls.allowPlaintext=false
   scrapes_everything
   is_undisturbed shop "$(page_of shop)" 'alive{job=~"dns|shop|kubernetes-pods"}'
-  ok "another upgrade turns on the operator's files"
+  ok "another upgrade turns on the operator's files, and requires TLS between nodes"
   remove_release
 }
 

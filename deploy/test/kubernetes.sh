@@ -68,7 +68,8 @@ install_in() {
   quietly helm install m3ring "${@:2}"
 }
 
-upgrade() { helm upgrade m3ring $chart --reset-then-reuse-values "$@"; }
+# The earlier chart creates no certificate for its nodes.
+upgrade() { helm upgrade m3ring $chart --reset-then-reuse-values --set tls.allowPlaintext=true "$@"; }
 
 # rejects MESSAGE COMMAND...
 rejects() {
@@ -100,8 +101,8 @@ accepts_values() {
   local values
   for values in "$work"/deploy/test/values/*.yaml; do
     install_in "old-$(basename "$values" .yaml)" "$work/$chart" -f "$values"
-    quietly helm upgrade m3ring $chart --reuse-values
-    quietly helm upgrade m3ring $chart -f "$values"
+    quietly helm upgrade m3ring $chart --reuse-values --set tls.allowPlaintext=true
+    quietly helm upgrade m3ring $chart -f "$values" --set tls.allowPlaintext=true
     quietly helm rollback m3ring 1
   done
   for values in deploy/test/values/{node,cluster,usual}.yaml; do

@@ -80,11 +80,13 @@ follows_three_machines() {
   install_afresh
   inside systemctl start etcd || fail "the Debian package etcd-server is missing"
 
+  # The machines share their files here, so nothing is copied.
+  inside bash -ec "$(blocks three-machines "Create the certificate" bash | grep -v scp)" || fail "no certificate is created"
   follow three-machines "Start etcd" bash
   blocks three-machines "Start the nodes" yaml >"$root/etc/m3ring/m3ring.yml"
   other_machine 2
   other_machine 3
-  eventually inside etcdctl endpoint health
+  eventually inside bash -ec "$(blocks three-machines "Replace a machine" bash | head -n 2); etcdctl endpoint health"
   # The page has the reader wait until all services run, and types its last command until the nodes are up.
   commands=$(blocks three-machines "Start the nodes" bash)
   inside bash -ec "$(grep -v '^m3ring ' <<<"$commands")" || fail "the service does not start as a node of a cluster"

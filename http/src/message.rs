@@ -196,7 +196,10 @@ pub struct Request {
     pub body: Vec<u8>,
     /// The client's address, if the socket knows it.
     pub peer: Option<SocketAddr>,
-    /// The authenticated user; `None` if authentication is off, which permits everything.
+    pub is_http_1_0: bool,
+    /// Whether the client is on the node's machine, and acts for nobody else. The handler sets it.
+    pub is_local: bool,
+    /// The authenticated user; `None` if authentication is off.
     pub user: Option<Arc<User>>,
     /// The request's connection, to see whether the client still waits.
     pub connection: Option<TcpStream>,

@@ -25,6 +25,7 @@ use std::time::Duration;
 
 mod body;
 mod connection;
+mod cors;
 mod date;
 mod grpc;
 mod http2;
@@ -34,6 +35,7 @@ mod stats;
 mod stream;
 
 pub use body::BodyStream;
+pub use cors::Cors;
 pub use stats::{LATENCY_BOUNDS_US, RouteStats, ServerStats, StatsSnapshot};
 
 /// The limits of a server, all per core.
@@ -115,6 +117,11 @@ pub trait Handler: 'static {
     /// rejecting it.
     fn admit_body(&self, _request: &Request, _bytes: usize) -> Result<TransferGuard, String> {
         Ok(None)
+    }
+
+    /// The web pages that may read the response to `request`.
+    fn cors(&self, _request: &Request) -> Cors {
+        Cors::AnyOrigin
     }
 
     /// Adds the headers common to all responses, including those that no request caused.

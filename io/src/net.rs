@@ -108,6 +108,16 @@ impl Reservation {
     }
 }
 
+/// Whether this machine has the address `::1`, which many containers lack.
+#[must_use]
+pub fn has_ipv6_loopback() -> bool {
+    #[cfg(debug_assertions)]
+    if crate::sim::current().is_some() {
+        return false;
+    }
+    take_any((Ipv6Addr::LOCALHOST, 0).into()).is_ok()
+}
+
 /// Binds a socket to `addr` so that other processes cannot take the address, but this node's
 /// listeners can share it. [`Reservation`] explains each step.
 fn hold(addr: SocketAddr) -> io::Result<Socket> {

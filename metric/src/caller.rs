@@ -116,7 +116,8 @@ impl TenantScope {
 pub struct User {
     /// The login name.
     pub name: String,
-    pub permissions: Permissions,
+    /// `None` for a user who has only a password, and so what the node's flags imply.
+    pub permissions: Option<Permissions>,
     pub tenant: Tenant,
     /// The tenants of the present request, by its `tenant` or by `X-Scope-OrgID`.
     pub tenants: Option<TenantScope>,
@@ -128,7 +129,7 @@ impl User {
     pub fn nobody() -> Self {
         Self {
             name: String::new(),
-            permissions: Permissions::NONE,
+            permissions: Some(Permissions::NONE),
             tenant: Tenant::default(),
             tenants: None,
         }
@@ -148,19 +149,11 @@ impl User {
     }
 }
 
-/// The sender of a request. The default has full access: the node itself, and all clients while
-/// authentication is off.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+/// The sender of a request. The default sees all series, as the node itself does.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Caller {
     /// Whose limits apply. `None` for an operator, and without `tenants.label`.
     pub tenants: Option<TenantScope>,
-    pub permissions: Permissions,
     /// The series that the caller may see; `None` is all.
     pub restriction: Option<TagRestriction>,
-}
-
-impl Default for Caller {
-    fn default() -> Self {
-        Self { tenants: None, permissions: Permissions::ALL, restriction: None }
-    }
 }

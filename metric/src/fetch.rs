@@ -69,6 +69,8 @@ impl AddAssign for MetricStats {
 /// The client that sent a query.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QuerySource {
+    /// Whose query it is. Only that client and administrators see it in the lists of queries.
+    pub owner: String,
     /// The client's address, and that of the client behind a proxy if the proxy reports it.
     pub address: String,
     /// Further attributes, by their names in query lists and logs.

@@ -481,9 +481,28 @@ impl Node {
         &self,
         wanted: TargetCore,
     ) -> Result<(Rc<ClientLink>, Incoming), HandshakeError> {
+        let tls = self.shared.tls.borrow().clone();
+        let may_fall_back = tls.is_some() && self.shared.options.allows_plaintext;
+        match self.connect_with(wanted, tls).await {
+            // A node that rejects our certificate says so only after the TLS handshake.
+            Err(why @ (HandshakeError::Tls { .. } | HandshakeError::Ended(_))) if may_fall_back => {
+                let linked = self.connect_with(wanted, None).await?;
+                if wanted == TargetCore::Any(0) {
+                    tracing::warn!(node = %self.name, %why, "the links to another node have no TLS");
+                }
+                Ok(linked)
+            }
+            linked => linked,
+        }
+    }
+
+    async fn connect_with(
+        &self,
+        wanted: TargetCore,
+        tls: Option<Connector>,
+    ) -> Result<(Rc<ClientLink>, Incoming), HandshakeError> {
         let shared = &self.shared;
         let address = &self.address;
-        let tls = shared.tls.borrow().clone();
         let host = address.rsplit_once(':').map_or(&**address, |(host, _)| host);
         let call = Handshake {
             me: &shared.me,

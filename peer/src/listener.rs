@@ -183,11 +183,23 @@ impl PeerListener {
         Ok(Some(ticket?.0))
     }
 
+    /// Starts TLS if the connection must or wants to have it. Returns false if that fails.
+    async fn secure(&self, stream: &TcpStream) -> bool {
+        let tls = self.tls.borrow().clone();
+        if self.options.allows_plaintext && tls.acceptor().is_some() {
+            match time::timeout(self.options.connect_timeout, stream.begins_tls()).await {
+                Ok(Ok(true)) => {}
+                Ok(Ok(false)) => return true,
+                Ok(Err(_)) | Err(_) => return false,
+            }
+        }
+        accept::secure(self, stream, &tls).await
+    }
+
     /// Performs the handshake on a connection that is for this core, and serves it until it ends.
     async fn welcome(&self, stream: TcpStream) {
         let peer = stream.peer_addr().ok();
-        let tls = self.tls.borrow().clone();
-        if !accept::secure(self, &stream, &tls).await {
+        if !self.secure(&stream).await {
             return update(&self.counts, |counts| counts.handshake_failures += 1);
         }
 

@@ -31,6 +31,8 @@ pub struct Options {
     pub retry_min: Duration,
     /// The longest pause before a node that is down is tried again.
     pub retry_max: Duration,
+    /// Whether a node with TLS also has links without it, to nodes that have no certificate yet.
+    pub allows_plaintext: bool,
 }
 
 impl Default for Options {
@@ -48,6 +50,7 @@ impl Default for Options {
             silence_max: Duration::from_secs(3),
             retry_min: Duration::from_millis(20),
             retry_max: Duration::from_secs(1),
+            allows_plaintext: false,
         }
     }
 }

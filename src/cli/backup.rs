@@ -144,7 +144,9 @@ pub(super) fn restore(invocation: &Invocation) -> Outcome {
     let bucket = Some(config.bucket.url.as_str()).filter(|url| !url.is_empty());
     let wanted = RestoreRequest { name, is_selective: only.is_some(), accepts_partial, bucket };
     let choose = |dir: &Path| Ok(namespace::choose(dir, only.unwrap_or_default())?);
-    show(&report::restored(&m3_backup::restore(&store, wanted, dir, choose, &env)?, dir, only))
+    let restored = m3_backup::restore(&store, wanted, dir, choose, &env)?;
+    crate::upgrade::mark_as_new(dir);
+    show(&report::restored(&restored, dir, only))
 }
 
 /// Backs up the configured data directory, whether or not a node runs on it. Also returns

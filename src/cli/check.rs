@@ -12,7 +12,7 @@ use super::args::Invocation;
 use super::node::{StartError, check_cpus};
 use super::{Outcome, show, warn};
 use crate::node::{OverridesError, check_import, check_overrides};
-use crate::{data_dir, start_warnings};
+use crate::{data_dir, start_warnings, upgrade};
 use m3_config::scrape::kubernetes::ApiServer;
 use m3_config::scrape::{Discovery, OAuth2};
 use m3_config::{Config, Connection};
@@ -123,12 +123,12 @@ fn check_settings(config: &Config) -> Result<Vec<String>, Box<dyn Error>> {
     let settings = Settings::from_config(config)?;
     check_cpus(&settings)?;
     data_dir::check(&config.data_dir)?;
+    upgrade::check(config)?;
     check_import(config)?;
 
     let mut lines = Vec::from_iter(config.ignored_keys_line());
     lines.extend(start_warnings::about_unused(config));
     lines.extend(start_warnings::about_access(&settings));
-    lines.extend(start_warnings::about_metrics_port(config));
     lines.extend_from_slice(&config.misread_names);
     Ok(lines)
 }

@@ -121,7 +121,12 @@ pub(super) fn node(config: &Config) -> Result<Node, ClientError> {
     let url = match url() {
         Some(url) if !Node::is_url(&url) => return Err(ClientError::BadUrl(url)),
         Some(url) => url,
-        None => format!("{scheme}://{}", health::local_address(config.http_listen)),
+        None => {
+            // Only through loopback may a command administer the node without credentials.
+            let mut addresses = config.api_addresses().map(health::local_address);
+            let local = addresses.find(|addr| addr.ip().is_loopback());
+            format!("{scheme}://{}", local.unwrap_or(config.http_listen))
+        }
     };
     Ok(Node::new(&url, tls, login(NODE)))
 }

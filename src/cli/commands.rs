@@ -109,8 +109,8 @@ pub(super) static NODE: Command = Command {
     args: "",
     summary: "Run a node: a time series database for Prometheus, compatible with M3.",
     details: &[
-        "Without flags, it stores data in ./m3ring_data and listens on ports 7201 and 7203. \
-        Flags override files, and later files override earlier ones. m3ring COMMAND --help \
+        "Without flags, it stores data in ./m3ring_data and listens on ports 7201 and 7203 of \
+        localhost. Flags override files, and later files override earlier ones. m3ring COMMAND --help \
         explains a command.",
         "Prometheus' flags work too, or name their counterpart: --config.file, --storage.tsdb.*, \
         --web.* and --query.*. Files and --retention override its flags for retention.",
@@ -493,6 +493,19 @@ pub(super) static COMMANDS: &[Command] = &[
         run: cluster::accept_loss,
     },
     Command {
+        name: "cluster certificate",
+        args: "DIR [HOST...]",
+        summary: "Create the certificate by which the nodes of a cluster authenticate each other.",
+        details: &[
+            "Writes cluster.pem and cluster.key into DIR, unless they exist, and prints the line \
+             for the web configuration file (--web.config.file). Copy both files to every node. \
+             Whoever has the key can read, write and delete all data.",
+            "etcd can use the certificate too, if HOST names each of its members.",
+        ],
+        settings: Some(&[]),
+        run: secrets::cluster_certificate,
+    },
+    Command {
         name: "cluster found",
         args: "",
         summary: "Make a stopped standalone node the first member of a new cluster.",
@@ -508,7 +521,7 @@ pub(super) static COMMANDS: &[Command] = &[
              m3ring cluster found -f n.yml\n\
              m3ring cluster found -f n.yml --endpoint db1.example.com:9000 --group rack1",
         ],
-        settings: Some(&[DATA_DIR, "db.hostID", "db.listenAddress", "io.cores", LOGGING]),
+        settings: Some(&[DATA_DIR, "db.hostID", "db.listenAddress", "io.cores", "peers", LOGGING]),
         run: cluster::found,
     },
     Command {

@@ -2,7 +2,7 @@
 
 use super::args::Invocation;
 use super::{Outcome, show};
-use crate::{banner, node, start_warnings};
+use crate::{banner, data_dir, node, start_warnings, upgrade};
 use m3_io::rlimits::rings_are_locked_memory;
 use m3_io::{IoError, runtime};
 use m3_state::settings::Settings;
@@ -51,6 +51,7 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
 
     let settings = Settings::from_config(&config)?;
     check_cpus(&settings)?;
+    upgrade::check(&config)?;
     node::check_import(&config)?;
     match m3_io::privilege::take_empty_dir(&config.data_dir) {
         Ok(true) => {
@@ -70,13 +71,17 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
         tracing::info!("{line}");
     }
 
-    let about_access =
-        [start_warnings::about_access(&settings), start_warnings::about_metrics_port(&config)];
-    for line in start_warnings::about_unused(&config).iter().chain(about_access.iter().flatten()) {
+    let about_access = start_warnings::about_access(&settings);
+    for line in start_warnings::about_unused(&config).into_iter().chain(about_access) {
         tracing::warn!("{line}");
     }
 
-    node::run(&settings, banner::print)?;
+    node::run(&settings, |announcement| {
+        if !data_dir::has_node_data(&config.data_dir) {
+            upgrade::mark_as_new(&config.data_dir);
+        }
+        banner::print(announcement);
+    })?;
     Ok(true)
 }
 

@@ -79,7 +79,7 @@ impl Worker {
         let mut others = view.addresses.clone();
         if let Some(own) = others.remove(&*config.host.id)
             && let Some(first) = &self.first
-            && self.node_addr.is_some()
+            && !self.node_addrs.is_empty()
         {
             first.heartbeats.address.check(
                 &member.listener,
@@ -181,8 +181,8 @@ impl Worker {
         }
 
         // A coordinator has no shards, so it gets no requests.
-        if let Some(addr) = self.node_addr {
-            self.listen_for_nodes(&member.listener, addr)?;
+        for addr in &self.node_addrs {
+            self.listen_for_nodes(&member.listener, *addr)?;
         }
         Ok(member)
     }

@@ -12,9 +12,9 @@ use super::{forward, replay, retention, signals};
 use m3_access::Access;
 use m3_api::CallHandler;
 use m3_api::handler::HttpHandler;
-use m3_config::Config;
+use m3_config::{Config, ListenerKind};
 use m3_coordinator::Coordinator;
-use m3_http::api::route::OriginCheck;
+use m3_http::api::route::{CorsOrigins, OriginCheck};
 use m3_http::api::{Api, ApiSettings, Listener};
 use m3_http::ingest::BodyReader;
 use m3_http::server::{ServerLimits, ServerStats};
@@ -22,7 +22,7 @@ use m3_io::background::Tasks;
 use m3_io::budget::Budget;
 use m3_io::mesh::Port;
 use m3_io::net::tls::CurrentTls;
-use m3_io::net::{Options, TcpListener, UdpReservation};
+use m3_io::net::{Options, TcpListener};
 use m3_io::time::Monotonic;
 use m3_io::{CoreId, Either, Gate, ReplyTo, race, spawn, time};
 use m3_listeners::Lines;
@@ -87,7 +87,7 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
     });
     let scraper = Scraper::new(&core, control_plane.clone(), &calls);
     let worker = Rc::new(Worker {
-        ruler: Ruler::new(&core, control_plane.clone(), &scraper, plan.api_addr.port()),
+        ruler: Ruler::new(&core, control_plane.clone(), &scraper, plan.listeners.api().port()),
         scraper,
         first: control_plane.map(|plane| Rc::new(FirstCore::new(&core, &plane, begun.missing))),
         core: Rc::clone(&core),
@@ -95,7 +95,7 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
         access,
         tls,
         lines,
-        node_addr: plan.node_addr,
+        node_addrs: plan.listeners.of(ListenerKind::Nodes).collect(),
         member: OnceCell::new(),
         replay: RefCell::default(),
         api_stats: Rc::default(),
@@ -115,38 +115,26 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
     let connections = http.connections.min(plan.shared.settings.shares.connections);
     let limits = ServerLimits { connections, ..http };
     let budget = plan.shared.storage.memory.budget();
-    let of_api = [plan.api_addr].into_iter().chain(plan.more_api_addrs);
-    let others = [(plan.sites_addr, Listener::Sites), (plan.otlp_addr, Listener::Otlp)];
-    for (addr, listener) in of_api.map(|addr| (addr, Listener::Api)).chain(configured(others)) {
-        worker.listen(addr, limits, &api, listener, budget)?;
-    }
-
-    worker.lines.listen(plan.lines_addr, &core.stop, &core.served)?;
-    plan.packets.iter().for_each(UdpReservation::release);
+    let listen = |kinds: [Listener; 3]| {
+        kinds.into_iter().try_for_each(|kind| {
+            let mut addresses = plan.listeners.of(ListenerKind::Http(kind));
+            addresses.try_for_each(|addr| worker.listen(addr, limits, &api, kind, budget))
+        })
+    };
+    listen([Listener::Api, Listener::Sites, Listener::Otlp])?;
+    worker.lines.listen(plan.listeners.all(), &core.stop, &core.served)?;
+    plan.listeners.release_packets();
 
     core.tasks.spawn("release-memory", &core.node, async |node| node.release_free_memory().await);
 
     if id == CoreId::FIRST {
-        worker.listen(plan.metrics_addr, limits, &api, Listener::Metrics, budget)?;
-        let others =
-            [(plan.aggregator_addr, Listener::Aggregator), (plan.probes_addr, Listener::Probes)];
-        for (addr, listener) in configured(others) {
-            worker.listen(addr, limits, &api, listener, budget)?;
-        }
-
+        listen([Listener::Metrics, Listener::Aggregator, Listener::Probes])?;
         first_core::watch_files(&core, worker.access.clone());
         let stop_signals = begun.stop_signals.expect("core 0 listens for signals");
         signals::stop_all(stop_signals, Rc::clone(&core.port), Rc::clone(&core.node));
         signals::reload_on_hangups(Rc::clone(&core.port), &plan.shared.settings.config);
     }
     worker.serve(begun.early, begun.replay, &plan.listing).await
-}
-
-/// The `listeners` that have an address.
-fn configured(
-    listeners: impl IntoIterator<Item = (Option<SocketAddr>, Listener)>,
-) -> impl Iterator<Item = (SocketAddr, Listener)> {
-    listeners.into_iter().filter_map(|(addr, listener)| Some((addr?, listener)))
 }
 
 /// Tells the other cores, which wait for this core, that it has failed to start. Returns `Ok` if
@@ -184,6 +172,7 @@ fn api_settings(shared: &Shared) -> ApiSettings {
         series_need_range: config.query.series_need_range,
         route_prefix: config.route_prefix(),
         caller: Caller { restriction: shared.settings.restriction.clone(), ..Caller::default() },
+        exposure: config.exposure,
         version: env!("CARGO_PKG_VERSION"),
         revision: option_env!("M3RING_REVISION").unwrap_or(""),
     }
@@ -205,8 +194,8 @@ pub(super) struct Worker {
     /// The TLS settings of all HTTP listeners.
     tls: CurrentTls,
     pub lines: Rc<Lines>,
-    /// Where the other nodes of a cluster reach this one.
-    pub node_addr: Option<SocketAddr>,
+    /// Where the other nodes of a cluster reach this one; empty if they do not.
+    pub node_addrs: Vec<SocketAddr>,
     /// The core's cluster state, once it has joined a cluster.
     pub member: OnceCell<Member>,
     pub ruler: Ruler,
@@ -239,8 +228,9 @@ impl Worker {
 
         let api = Rc::clone(api);
         let calls = Rc::clone(&self.calls);
-        let origins =
-            OriginCheck::new(self.core.shared.settings.config.allowed_origins.clone(), addr);
+        let config = &self.core.shared.settings.config;
+        let readers = CorsOrigins::parse(&config.cors_origin).expect("loading has checked it");
+        let origins = OriginCheck::new(config.allowed_origins.clone(), readers, addr);
         let handler = HttpHandler::new(listener, api, calls, self.access.clone(), origins);
         let pass = self.core.served.enter().ok_or(StartError::Closing)?;
         let budget = Arc::clone(budget);

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 mod certificates;
 mod commands;
 mod etcd;
+mod exposure;
 mod origins;
 pub mod peers;
 mod seccomp;
@@ -292,9 +293,7 @@ fn a_node_does_not_start_with_a_file_that_it_cannot_use() {
     assert!(missing.stderr.contains("nowhere.yml"), "{}", missing.stderr);
 
     let node = Node::start(&["--cores", "0"]);
-    let port = node.api.port();
-    let line = format!("everybody who reaches port {port} may read, write and delete");
-    assert!(node.stderr().contains(&line));
+    node.wait_for_log("no authentication; remote clients have the permissions: read, write\n");
     let _: Json = node.client().get("/api/v1/labels").expect(200).json();
 }
 
@@ -304,7 +303,6 @@ fn a_user_who_is_removed_from_users_does_not_become_an_administrator() {
     let passwords = format!("basic_auth_users:\n  alice: {hash}\n");
     let mut node =
         start(&format!("{passwords}users: {{alice: {{rights: [read]}}}}"), &["--cores", "0"]);
-    assert!(!node.stderr().contains("administrators"), "{}", node.stderr());
 
     let file = write_file(node.dir(), &passwords);
     node.wait_for_log("alice was removed from users");
@@ -314,7 +312,8 @@ fn a_user_who_is_removed_from_users_does_not_become_an_administrator() {
     alice.post_form("/api/v1/admin/tsdb/delete_series", &[("match[]", "up")]).expect(403);
     assert!(!node.stderr().contains(&hash[7..]));
     node.restart(&["--cores", "0", "--web.config.file", file.to_str().unwrap()]);
-    assert!(node.stderr().contains("delete everything: alice."), "{}", node.stderr());
+    let mut alice = node.client().authorized("Basic YWxpY2U6Z2VoZWlt");
+    alice.post_form("/api/v1/admin/tsdb/delete_series", &[("match[]", "up")]).expect(403);
 }
 
 #[test]

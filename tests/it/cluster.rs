@@ -171,7 +171,7 @@ fn ready_waits_for_a_placement_that_the_node_has_not_heard_of() {
 
     let body = r#"{"name":"default"}"#;
     let request = format!(
-        "POST /api/v1/services/m3db/namespace/ready HTTP/1.1\r\nHost: x\r\n\
+        "POST /api/v1/services/m3db/namespace/ready HTTP/1.1\r\nHost: localhost\r\n\
          Content-Length: {}\r\n\r\n{body}",
         body.len()
     );

@@ -157,8 +157,8 @@ fn nested(key: &str, value: &str) -> String {
 fn an_empty_configuration_is_valid() {
     let config = run(&[], &[]);
     assert_eq!(config, Config::default());
-    assert_eq!(config.http_listen.to_string(), "0.0.0.0:7201");
-    assert_eq!(config.metrics_listen.to_string(), "0.0.0.0:7203");
+    assert_eq!(config.http_listen.to_string(), "127.0.0.1:7201");
+    assert_eq!(config.metrics_listen.to_string(), "127.0.0.1:7203");
     assert_eq!(config.data_dir, PathBuf::from("./m3ring_data"));
     assert_eq!(config.ack, Ack::Durable);
 
@@ -436,6 +436,7 @@ fn the_dump_gives_the_same_configuration() {
     again.unsupported_keys.clone_from(&config.unsupported_keys);
     again.files.clone_from(&config.files);
     again.flag_keys.clone_from(&config.flag_keys);
+    again.given_addresses.clone_from(&config.given_addresses);
     assert_eq!(again, config);
 
     let mut strange = vec!["-d", "--data-dir", "/a: b \"c\" ${d} \\e #"];
@@ -565,6 +566,7 @@ fn the_files_of_query_services_and_aggregators_load() {
         .map(|key| format!("m3aggregator.{key}"))
         .collect();
     expected.files = vec![PathBuf::from("c.yml")];
+    expected.given_addresses.insert("m3aggregator.http.listenAddress");
     assert_eq!(aggregator, expected, "it says nothing about the API and /metrics");
 }
 
@@ -718,7 +720,7 @@ fn line_protocols_are_off_until_they_are_configured() {
     // separate coordinator.
     for yaml in ["coordinator: {carbon: {ingester: {}}}", "carbon:\n  ingester:\n"] {
         let config = file(yaml).unwrap();
-        assert_eq!(config.carbon.listen, Some("0.0.0.0:7204".parse().unwrap()), "{yaml}");
+        assert_eq!(config.carbon.listen, Some("127.0.0.1:7204".parse().unwrap()), "{yaml}");
     }
     let yaml = "coordinator:
   carbon:

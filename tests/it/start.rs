@@ -30,7 +30,7 @@ fn help_and_version() {
         assert!(output.status.success());
         let flags = ["--data-dir", "--http.listen", "--metrics.listen", "--cores", "-f FILE"];
         assert_contains(&stdout, &flags);
-        assert_contains(&stdout, &["./m3ring_data", "0.0.0.0:7201", "0.0.0.0:7203"]);
+        assert_contains(&stdout, &["./m3ring_data", "127.0.0.1:7201", "127.0.0.1:7203"]);
 
         let (_, flags) = stdout.split_once("\nflags:\n").expect("a list of flags");
         let columns: Vec<_> = flags

@@ -90,8 +90,9 @@ pub(crate) fn run_metered<T: 'static>(
     Session::with(1, |session| {
         session.world().set_meter(Rc::clone(&meter) as Rc<dyn Meter>);
         let settings = session.settings_mut();
-        let Config { data_dir, http_listen, metrics_listen, .. } = settings.config.clone();
-        let config = Config { data_dir, http_listen, metrics_listen, ..config.clone() };
+        let Config { data_dir, http_listen, metrics_listen, exposure, .. } =
+            settings.config.clone();
+        let config = Config { data_dir, http_listen, metrics_listen, exposure, ..config.clone() };
         *settings = Settings::from_config(&config).expect("the configuration is valid");
         // The default depends on the machine's CPUs.
         settings.segment_bytes = 4 << 20;

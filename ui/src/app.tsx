@@ -2,8 +2,8 @@
 import { useEffect, useRef } from 'preact/hooks'
 import { DocsLink } from './docs/link'
 import { ScopeBar } from './scope/bar'
-import { useRole } from './scope/role'
 import { hasScope, readScope } from './scope/scope'
+import { useRole, useUser } from './scope/user'
 import { escapeBidi } from './ui/bidi'
 import { CopyToast } from './ui/copy'
 import { ScopeKey } from './ui/fetch'
@@ -52,6 +52,7 @@ export function App() {
           ))}
         </nav>
         <div class="top-buttons">
+          <UserName />
           <Shortcuts />
           <ThemeSwitch />
         </div>
@@ -74,6 +75,16 @@ export function App() {
         </footer>
       )}
     </>
+  )
+}
+
+function UserName() {
+  const user = useUser()
+  if (!user?.name) return null
+  return (
+    <span class="user muted" title={`Logged in as ${user.name}, with the permissions: ${user.permissions.join(', ')}`}>
+      {user.name}
+    </span>
   )
 }
 

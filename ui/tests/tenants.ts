@@ -204,6 +204,30 @@ const drafts = (binary: string): Check => ({
     }),
 })
 
+const ownHistory = (binary: string): Check => ({
+  name: 'tenants: the header names the user, and the history of a browser is for each user',
+  run: (user) =>
+    withTenants(binary, user.page, 'operator', async () => {
+      const { page, open } = user
+      const historyAfter = async (name: string, expr: string) => {
+        await page.setExtraHTTPHeaders(login(name))
+        await open('?')
+        await hasText(page.getByRole('banner').getByTitle(/^Logged in as/), name)
+        const editor = page.getByRole('textbox', { name: 'Expression 1' })
+        await editor.fill(expr)
+        await page.getByRole('button', { name: 'Run', exact: true }).click()
+        await page.getByRole('button', { name: 'Query history' }).click()
+        await page.getByRole('button', { name: expr }).waitFor()
+        return page.getByRole('main').innerText()
+      }
+      await historyAfter('operator', 'secret_of_operator')
+      assert.doesNotMatch(await historyAfter('shop', 'secret_of_shop'), /secret_of_operator/)
+      const again = await historyAfter('operator', 'another')
+      assert.match(again, /secret_of_operator/)
+      assert.doesNotMatch(again, /secret_of_shop/)
+    }),
+})
+
 const ownViews = (binary: string): Check => ({
   name: 'tenants: a restricted user gets its own cardinality, and only views that it can use',
   run: (user, world) =>
@@ -257,6 +281,6 @@ const many: Check = {
 }
 
 export const tenants = (binary: string): Check[] => [
-  ...[asOperator, asTenant, selected, drafts, ownViews].map((check) => check(binary)),
+  ...[asOperator, asTenant, selected, drafts, ownHistory, ownViews].map((check) => check(binary)),
   many,
 ]

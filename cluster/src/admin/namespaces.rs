@@ -3,15 +3,16 @@
 use serde_json::{Value, json};
 
 use super::clustered::Assignment;
+use super::first_setup::{self, NotFirstSetup};
 use super::placements::absent;
 use super::restored::RestoredNamespaces;
 use super::store::{change_registry, load_placement};
-use super::{Admin, AdminError, AdminReply, AdminResult, Call, Owners, Service};
+use super::{Admin, AdminError, AdminReply, AdminRequest, AdminResult, Call, Owners, Service};
 use crate::jsonpb::{self, Canonical};
 use crate::limits::SHARDS_MAX;
 use crate::namespace::{
     ADD_REQUEST, BadMetadata, BadNamespace, CREATE_REQUEST, CreateRequest, DatabaseType, Host,
-    NamespaceOptions, READY_REQUEST, Registry, StagingStatus, UPDATE_REQUEST,
+    NamespaceMetadata, NamespaceOptions, READY_REQUEST, Registry, StagingStatus, UPDATE_REQUEST,
 };
 use crate::placement::{Instance, Placement, REPLICAS_DEFAULT, SHARDS_PER_HOST};
 
@@ -31,11 +32,41 @@ fn registry_document(registry: &Registry) -> Value {
     json!({ "registry": registry.to_json() })
 }
 
+impl AdminRequest {
+    /// The body of `database/create`.
+    pub(super) fn database(&self) -> Result<CreateRequest, AdminError> {
+        Ok(CreateRequest::from_canonical(&self.read_durations(&CREATE_REQUEST)?)?)
+    }
+
+    /// The body of `POST .../namespace`.
+    pub(super) fn namespace(&self) -> Result<NamespaceMetadata, AdminError> {
+        let canonical = self.read_durations(&ADD_REQUEST)?;
+        let options = canonical
+            .object("options")
+            .ok_or(BadNamespace::Metadata(BadMetadata::Rule("namespace options must be set")))?;
+        let options = NamespaceOptions::from_canonical(options)?;
+        Ok(NamespaceMetadata { name: canonical.text("name").to_owned(), options })
+    }
+}
+
+/// Tries `add` on a copy of the registry, and checks that the client may do that. In this order, a
+/// script that repeats its setup gets M3's error for an existing namespace.
+async fn check_addition(
+    call: Call<'_>,
+    add: impl FnOnce(&mut Registry) -> Result<(), AdminError>,
+) -> Result<(), AdminError> {
+    let (mut registry, version) = Registry::load_versioned(call.kv, call.scope).await?;
+    add(&mut registry)?;
+    if call.request.is_first_setup && version > 0 {
+        return Err(NotFirstSetup::HasNamespace.into());
+    }
+    first_setup::check_new_cluster(call).await
+}
+
 impl Admin {
     /// `POST /api/v1/database/create`.
     pub(super) async fn create_database(&self, call: Call<'_>) -> AdminResult {
-        let canonical = call.request.read_durations(&CREATE_REQUEST)?;
-        let mut create = CreateRequest::from_canonical(&canonical)?;
+        let mut create = call.request.database()?;
         let existing = load_placement(call.kv, call.scope, Service::M3db).await?;
         // A deleted placement comes back with its own number of shards, whatever the default is.
         if existing.is_none() && create.shards <= 0 {
@@ -46,7 +77,7 @@ impl Admin {
         let restored = RestoredNamespaces::load(call.kv, call.scope).await?;
         let add = |registry: &mut Registry| add_created(registry, &create, &restored);
         // Checked before the placement is written, so that a rejected request changes nothing.
-        add(&mut Registry::load_versioned(call.kv, call.scope).await?.0)?;
+        check_addition(call, add).await?;
 
         let (placement, version) = match (new_placement, existing) {
             (Some(placement), _) => {
@@ -74,19 +105,16 @@ impl Admin {
 
     /// `POST .../namespace`.
     pub(super) async fn add_namespace(&self, call: Call<'_>) -> AdminResult {
-        let canonical = call.request.read_durations(&ADD_REQUEST)?;
-        let options = canonical
-            .object("options")
-            .ok_or(BadNamespace::Metadata(BadMetadata::Rule("namespace options must be set")))?;
-        let options = NamespaceOptions::from_canonical(options)?;
-        let name = canonical.text("name");
+        let NamespaceMetadata { name, options } = &call.request.namespace()?;
         let restored = RestoredNamespaces::load(call.kv, call.scope).await?;
         let add = |registry: &mut Registry| {
             restored.make_room(registry, name);
             Ok(registry.add(name, options.clone())?)
         };
+        check_addition(call, add).await?;
+
         let registry = change_registry(call.kv, call.scope, add).await?;
-        restored.forget(call.kv, [name].into_iter()).await?;
+        restored.forget(call.kv, [name.as_str()].into_iter()).await?;
         Ok(AdminReply::json(&registry_document(&registry)).changed(true))
     }
 

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value, json};
 
 use super::clustered::{Assignment, check_size};
+use super::first_setup::{self, NotFirstSetup};
 use super::store::{
     document_reply, keeps_changing, load_placement, placement_reply, read_placement,
     store_placement,
@@ -69,9 +70,13 @@ impl Admin {
             canonical.int("replicationFactor"),
         )?;
 
+        first_setup::check_new_cluster(call).await?;
         let switch_after = canonical.text("switchAfter");
         if service == Service::M3aggregator && self.is_tier(call, &placement, switch_after).await? {
             return self.create_tier(call, placement, switch_after).await;
+        }
+        if call.request.is_first_setup && service != Service::M3db {
+            return Err(NotFirstSetup::NoTier.into());
         }
 
         let placement = self.first_version(call, service, placement, Assignment::Dealt).await?;

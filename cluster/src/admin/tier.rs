@@ -12,6 +12,7 @@ use m3_metric::time::NS_PER_S;
 use m3_metric::{Span, Timestamp, go_duration};
 use serde_json::{Value, json};
 
+use super::first_setup::NotFirstSetup;
 use super::store::{keeps_changing, load_placement, placement_reply};
 use super::{Admin, AdminError, AdminReply, AdminResult, Call, Owners, Service, UnfinishedWindows};
 use crate::Error;
@@ -251,6 +252,9 @@ impl Admin {
             self.check_instances(service, &Placement::default(), &tier, &[], &mut probed).await?;
 
             let last = load_switch(call).await?;
+            if call.request.is_first_setup && last.is_some() {
+                return Err(NotFirstSetup::HadPlacement.into());
+            }
             let since_ns = last.as_ref().map_or(i64::MIN, |last| last.at_ns);
             if last.is_some_and(|last| last.former.is_some()) {
                 return Err(BadTier::Finishing { at: Timestamp(since_ns) }.into());

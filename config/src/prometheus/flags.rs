@@ -3,9 +3,10 @@
 
 use super::{NO_TSDB, nearest_valid, read_retention_size};
 use crate::{Config, Setting, Sources};
+use m3_http::api::route::Exposure;
 use std::collections::BTreeMap;
 
-pub(crate) const LISTEN: &str = "web.listen-address";
+const LISTEN: &str = "web.listen-address";
 
 #[derive(Clone, Copy, Debug)]
 enum Meaning {
@@ -14,7 +15,6 @@ enum Meaning {
     ExternalUrl,
     RetentionSize,
     RetentionPercentage,
-    CorsOrigin,
     Features,
     /// A switch, with the effects of `--NAME` and of `--no-NAME`.
     Switch(Effect, Effect),
@@ -28,6 +28,7 @@ enum Effect {
     /// The node already behaves that way.
     Same,
     Enables(&'static str),
+    Disables(&'static str),
     Warning(&'static str),
     Problem(&'static str),
 }
@@ -35,21 +36,20 @@ enum Effect {
 const NO_CONSOLES: Meaning = Meaning::Idle("there are no console templates");
 const TUNING: Meaning = Meaning::Idle(NO_TSDB);
 const TUNING_SWITCH: Meaning = ignored_switch(NO_TSDB);
-const ENDPOINTS: Meaning = Meaning::Switch(
-    Effect::Same,
-    Effect::Problem("these endpoints are always on: restrict them with --web.config.file"),
-);
 const AGENT: Effect = Effect::Problem(
     "the node stores its samples and serves queries: give it a short --retention instead",
 );
-const ALL_ORIGINS: Effect = Effect::Problem(
-    "web pages of all origins may read: require a login with --web.config.file instead",
-);
+const WRITE_RECEIVER: &str = "web.enableRemoteWriteReceiver";
+const OTLP_RECEIVER: &str = "web.enableOtlpReceiver";
 const MEMORY: &str = "see memory.limit";
 const FIXED_QUEUE: &str = "the queue of alerts has fixed limits";
 
 const fn ignored_switch(why: &'static str) -> Meaning {
     Meaning::Switch(Effect::Warning(why), Effect::Warning(why))
+}
+
+const fn switch_of(key: &'static str) -> Meaning {
+    Meaning::Switch(Effect::Enables(key), Effect::Disables(key))
 }
 
 /// The flags of Prometheus 3, and some of earlier versions and of Debian's build. `--config.file`,
@@ -120,11 +120,11 @@ const FLAGS: &[(&str, Meaning)] = {
         ("storage.tsdb.wal-segment-size", TUNING),
         ("web.console.libraries", NO_CONSOLES),
         ("web.console.templates", NO_CONSOLES),
-        ("web.cors.origin", Meaning::CorsOrigin),
-        ("web.enable-admin-api", ENDPOINTS),
-        ("web.enable-lifecycle", ENDPOINTS),
-        ("web.enable-otlp-receiver", ENDPOINTS),
-        ("web.enable-remote-write-receiver", ENDPOINTS),
+        ("web.cors.origin", Key("http.corsOrigin")),
+        ("web.enable-admin-api", switch_of("web.enableAdminApi")),
+        ("web.enable-lifecycle", switch_of("web.enableLifecycle")),
+        ("web.enable-otlp-receiver", switch_of(OTLP_RECEIVER)),
+        ("web.enable-remote-write-receiver", switch_of(WRITE_RECEIVER)),
         ("web.external-url", Meaning::ExternalUrl),
         (LISTEN, Meaning::Listen),
         ("web.local-assets", Idle("the web UI is part of the binary")),
@@ -164,7 +164,7 @@ const FEATURES: &[(&str, Effect)] = {
         ("ooo-native-histograms", Same),
         ("otlp-deltatocumulative", Problem("deltas are stored as they are: see otlp.delta")),
         ("otlp-native-delta-ingestion", Same),
-        ("otlp-write-receiver", Same),
+        ("otlp-write-receiver", Enables(OTLP_RECEIVER)),
         ("promql-at-modifier", Same),
         ("promql-binop-fill-modifiers", Same),
         ("promql-delayed-name-removal", Enables("coordinator.query.prometheus.delayedNameRemoval")),
@@ -173,7 +173,7 @@ const FEATURES: &[(&str, Effect)] = {
         ("promql-extended-range-selectors", Same),
         ("promql-negative-offset", Same),
         ("promql-per-step-stats", Same),
-        ("remote-write-receiver", Same),
+        ("remote-write-receiver", Enables(WRITE_RECEIVER)),
         ("search-api", Same),
         ("st-storage", STARTS),
         ("st-synthesis", Problem("scraped counters are stored as they are")),
@@ -266,8 +266,6 @@ impl<'a> Flag<'a> {
             Meaning::RetentionPercentage => {
                 self.set("retentionSize", &format!("{value}%"), sources)
             }
-            Meaning::CorsOrigin if matches!(&*value, ".*" | "^.*$" | ".+") => {}
-            Meaning::CorsOrigin => ALL_ORIGINS.apply(&flag, sources),
             Meaning::Switch(on, off) => match &*value {
                 "" | "true" => if self.is_negated { off } else { on }.apply(&flag, sources),
                 "false" if !self.is_negated => off.apply(&format!("{flag}=false"), sources),
@@ -309,9 +307,9 @@ impl Effect {
     fn apply(self, typed: &str, sources: &mut Sources) {
         match self {
             Self::Same => {}
-            Self::Enables(key) => {
+            Self::Enables(key) | Self::Disables(key) => {
                 let setting = Setting::of_key(key).expect("the table names settings");
-                sources.flags.push((setting, "true".to_owned()));
+                sources.flags.push((setting, matches!(self, Self::Enables(_)).to_string()));
             }
             Self::Warning(why) | Self::Problem(why) => {
                 let text = format!("{typed} ({why})");
@@ -334,6 +332,15 @@ fn listen_address(text: &str) -> std::io::Result<String> {
     })
 }
 
+/// Whether a command line of Prometheus leaves its receivers off without saying so.
+#[must_use]
+pub fn omits_receivers(config: &Config) -> bool {
+    let Exposure { has_write_receiver, has_otlp_receiver, is_like_prometheus, .. } =
+        config.exposure;
+    let is_named = [WRITE_RECEIVER, OTLP_RECEIVER].iter().any(|key| config.flag_keys.contains(key));
+    is_like_prometheus && !has_write_receiver && !has_otlp_receiver && !is_named
+}
+
 /// The current values of the Prometheus flags that the node supports, by their names without
 /// dashes.
 #[must_use]
@@ -347,10 +354,9 @@ pub fn flag_values(config: &Config) -> BTreeMap<&'static str, String> {
             Meaning::Key("http.routePrefix") => {
                 format!("/{}", config.route_prefix().trim_start_matches('/'))
             }
-            Meaning::Key(key) => of_key(key),
+            Meaning::Key(key) | Meaning::Switch(Effect::Enables(key), _) => of_key(key),
             Meaning::Listen => of_key("coordinator.listenAddress"),
             Meaning::ExternalUrl => of_key("ruler.externalUrl"),
-            Meaning::CorsOrigin => ".*".to_owned(),
             Meaning::Switch(Effect::Same, _) => "true".to_owned(),
             _ => return None,
         };

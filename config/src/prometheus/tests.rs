@@ -21,12 +21,14 @@ const FLAGS: [(Outcome, &str); 4] = [
         web.route-prefix=/a storage.tsdb.path=a storage.agent.path=a
         storage.tsdb.retention.time=1y storage.tsdb.retention.size=1GB
         rules.alert.for-outage-tolerance=2h rules.alert.resend-delay=2m query.lookback-delta=1m
-        query.timeout=1m query.max-samples=9 enable-feature=promql-delayed-name-removal",
+        query.timeout=1m query.max-samples=9 enable-feature=promql-delayed-name-removal
+        web.enable-admin-api web.enable-lifecycle web.cors.origin=https://a
+        no-web.enable-remote-write-receiver no-web.enable-otlp-receiver",
     ),
     (
         Same,
-        "config.auto-reload auto-gomaxprocs auto-gomemlimit web.enable-lifecycle no-agent
-        web.enable-admin-api web.enable-remote-write-receiver web.enable-otlp-receiver
+        "config.auto-reload auto-gomaxprocs auto-gomemlimit no-web.enable-lifecycle no-agent
+        no-web.enable-admin-api web.enable-remote-write-receiver web.enable-otlp-receiver
         web.cors.origin=.* web.external-url= enable-feature=",
     ),
     (
@@ -58,11 +60,7 @@ const FLAGS: [(Outcome, &str); 4] = [
         alertmanager.drain-notification-queue-on-shutdown alertmanager.timeout=1s
         no-alertmanager.drain-notification-queue-on-shutdown query.max-concurrency=1",
     ),
-    (
-        Problem,
-        "agent web.cors.origin=https://a no-web.enable-lifecycle no-web.enable-admin-api
-        no-web.enable-remote-write-receiver no-web.enable-otlp-receiver",
-    ),
+    (Problem, "agent"),
 ];
 
 const FEATURES: [(Outcome, &str); 3] = [

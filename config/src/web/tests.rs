@@ -12,15 +12,15 @@ fn read(text: &str) -> Result<WebConfig, String> {
 fn permissions(text: &str, name: &str) -> String {
     let config = read(text).unwrap();
     let account = config.accounts.iter().find(|account| account.user.name == name);
-    account.unwrap().user.permissions.to_string()
+    account.unwrap().user.permissions.map_or_else(|| "implied".to_owned(), |own| own.to_string())
 }
 
 #[test]
-fn a_file_of_prometheus_lets_its_users_do_everything() {
+fn the_users_of_a_file_of_prometheus_have_no_permissions_of_their_own() {
     for kind in ["2a", "2b", "2y"] {
         let hash = HASH.replace("2y", kind);
         let text = format!("basic_auth_users:\n  alice: {hash}\n  bob: {hash}\n");
-        assert_eq!(permissions(&text, "bob"), "read, write, admin");
+        assert_eq!(permissions(&text, "bob"), "implied");
         assert_eq!(read(&text).unwrap().to_string(), "2 users");
     }
     for text in ["", "basic_auth_users:\n", "http_server_config:\n  http2: false\n"] {

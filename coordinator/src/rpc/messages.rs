@@ -419,6 +419,8 @@ messages! {
         duration: Duration = 1,
         /// The query's entry in `/api/v1/status/active_queries`.
         json: String = 2,
+        /// Who may see the entry, besides administrators.
+        owner: String = 3,
     }
 
     CancelQuery { id: u64 = 1 }

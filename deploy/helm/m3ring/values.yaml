@@ -32,7 +32,7 @@ tenants:
   # The label whose values are the tenants. Empty is no tenants.
   label: ""
   # Whether the header X-Scope-OrgID names the tenant of a request.
-  header: false
+  header: true
   # The most tenants with active series.
   max: 10000
   # With false, the limits only count what they would reject.
@@ -43,7 +43,7 @@ tenants:
   overrides: {}
 
 auth:
-  # Without users, whoever reaches the API can read, write and delete. `m3ring token` and `m3ring password` print the hashes.
+  # Without users, whoever reaches the API can read and write. `m3ring token` and `m3ring password` print the hashes.
   #   prometheus: {rights: [write], tokens: ["sha256:..."]}
   #   alice: {rights: [read], passwordHash: "$2y$...", labels: {team: a}}
   users: {}
@@ -55,8 +55,10 @@ auth:
 tls:
   # HTTPS for the API and the metrics.
   secretName: ""
-  # Mutual TLS between the nodes of a cluster.
+  # Mutual TLS between the nodes of a cluster. If this is empty, the chart creates a certificate.
   clusterSecretName: ""
+  # Lets nodes connect without TLS too, for the one upgrade in which a running cluster gets TLS.
+  allowPlaintext: false
 
 backup:
   # s3://BUCKET/PREFIX, or a directory in one of `extraVolumeMounts`. In a cluster, each pod appends /POD. Empty is no backups.
@@ -330,7 +332,8 @@ ingress:
 
 # Admits only the pods of the release to the port between nodes. It does not restrict egress.
 networkPolicy:
-  enabled: false
+  # With auto, a cluster has the policy, and one node has none.
+  enabled: auto
   # Who may reach the API and the metrics, as in a rule's `from`. Empty is everyone.
   apiFrom: []
   metricsFrom: []

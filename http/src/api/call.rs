@@ -55,8 +55,8 @@ pub enum Call {
     /// [`Reply::Data`].
     Queries {
         call: QueriesCall,
-        /// Needed because the lists reveal the queries of all users.
-        caller: Caller,
+        /// Whose queries are listed; `None` is everybody's.
+        owner: Option<String>,
     },
     /// Read or reset metric usage statistics. Returns [`Reply::Admin`] in VictoriaMetrics' format,
     /// or [`Reply::Done`].
@@ -706,6 +706,8 @@ pub struct AdminCall {
     pub dry_run: bool,
     /// `Force: true` or `?force=true`.
     pub force: bool,
+    /// Whether the client is no administrator, and may only do a node's first setup.
+    pub is_first_setup: bool,
     /// The body, regardless of its content type.
     pub body: Vec<u8>,
 }

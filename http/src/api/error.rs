@@ -129,6 +129,15 @@ impl ApiError {
         Self::bad_data(format!("invalid parameter \"{name}\": {why}"))
     }
 
+    /// The error of an endpoint that cannot show only the series which a request may see.
+    pub fn covers_all_series() -> Self {
+        Self::bad_data(
+            "this endpoint covers all series, but the request may see only some of them: \
+             M3-Restrict-By-Tags-JSON, extra_label, extra_filters or \
+             coordinator.query.restrictTags restricts it",
+        )
+    }
+
     pub fn execution(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::Execution, message)
     }

@@ -9,8 +9,8 @@
 use super::build::build_info;
 use super::options::{self, LimitParam, query_options};
 use super::{
-    AdminRoute, ApiError, ApiSettings, Call, EngineName, MetadataCall, QueryOptions, Reply,
-    SnapshotCall, SyntaxCall, WebUiCall, form, inflate, narrowing,
+    AdminCall, AdminRoute, ApiError, ApiSettings, Call, EngineName, MetadataCall, QueryOptions,
+    Reply, SnapshotCall, SyntaxCall, WebUiCall, form, inflate, narrowing,
 };
 use crate::message::{Method, Request};
 use crate::reply::{JSON, ReplyFormat};
@@ -24,8 +24,10 @@ mod aggregator;
 mod calls;
 mod description;
 mod export;
+mod exposure;
 mod find;
 mod graphite;
+mod local;
 mod lookup;
 mod openapi;
 mod origin;
@@ -40,13 +42,14 @@ mod tenant;
 mod write;
 
 pub use admission::Admission;
+pub use exposure::Exposure;
 use lookup::Target;
 pub use lookup::routes;
-pub use origin::{AllowedOrigins, OriginCheck};
+pub use origin::{AllowedOrigins, CorsOrigins, OriginCheck};
 pub use table::ImportKind;
 pub use table::OTLP_PATH;
 use table::{Kind, StatusEndpoint, about};
-pub use tenant::{TENANT_HEADER, identify_tenants};
+pub use tenant::{TENANT_HEADER, reject_tenant};
 pub use write::{import_kind, write_format};
 
 /// The listener that received a request.
@@ -99,8 +102,8 @@ impl Api {
         Self { settings }
     }
 
-    /// Finds the route of `request` and parses its parameters. A write's body stays in the request;
-    /// an admin call takes it.
+    /// Finds the route of a request that [`Self::authorize`] has admitted, and parses its
+    /// parameters. A write's body stays in the request; an admin call takes it.
     pub fn route(&self, listener: Listener, request: &mut Request, now: Timestamp) -> Routed {
         if listener == Listener::Sites {
             request.headers.push("m3-fanout", b"none");
@@ -110,9 +113,7 @@ impl Api {
         let routed = match lookup::find(listener, &path, request.method) {
             Ok((kind, target)) => {
                 let mut shape = ReplyFormat::new(target.template, about(kind).family, request);
-                let call = Admission::of(kind, &target)
-                    .check(request)
-                    .and_then(|()| check_narrowing(kind, &target, request))
+                let call = check_narrowing(kind, &target, request)
                     .and_then(|()| check_dry_run(kind, request))
                     .and_then(|()| self.call(kind, &target, request, now, &mut shape))
                     // Check again, since the parameters in a form body are known only now.
@@ -129,12 +130,11 @@ impl Api {
         routed
     }
 
-    /// The sender of `request`: its user's permissions and tenants, and the configured default for
-    /// which series a query may see.
+    /// The sender of `request`: its user's tenants, and the configured default for which series a
+    /// query may see.
     fn caller(&self, request: &Request) -> Caller {
         let mut caller = self.settings.caller.clone();
         if let Some(user) = &request.user {
-            caller.permissions = user.permissions;
             caller.tenants.clone_from(&user.tenants);
         }
         caller
@@ -284,7 +284,10 @@ impl Api {
     ) -> Result<Call, ApiError> {
         self.inflate(request, ADMIN_BODY_BYTES_MAX)?;
         let caller = self.caller(request);
-        Ok(Call::Admin(Box::new(admin::admin(route, target, caller, request))))
+        let is_first_setup = exposure::is_first_setup(route, request.method)
+            && !self.settings.exposure.permissions_of(request).admin;
+        let call = admin::admin(route, target, caller, request);
+        Ok(Call::Admin(Box::new(AdminCall { is_first_setup, ..call })))
     }
 
     /// Decompresses the body and adds its form fields to the request's parameters, then parses the

@@ -1,5 +1,6 @@
 //! The settings of the node that the HTTP layer needs.
 
+use super::route::Exposure;
 use m3_formats::otlp;
 use m3_io::budget::Budget;
 use m3_metric::limits::BODY_DECODED_BYTES_MAX;
@@ -37,6 +38,8 @@ pub struct ApiSettings {
     pub route_prefix: String,
     /// The default caller, for requests without a user or restriction of their own.
     pub caller: Caller,
+    /// What clients without permissions of their own may do.
+    pub exposure: Exposure,
     /// The node's own version, for `/api/v1/status/buildinfo`.
     pub version: &'static str,
     /// The commit it was built from; may be empty.
@@ -58,6 +61,7 @@ impl Default for ApiSettings {
             series_need_range: false,
             route_prefix: String::new(),
             caller: Caller::default(),
+            exposure: Exposure::default(),
             version: env!("CARGO_PKG_VERSION"),
             revision: "",
         }

@@ -37,7 +37,26 @@ pub fn source_of(request: &Request) -> QuerySource {
         Some((name, shorten(request.headers.filled(header)?).to_owned()))
     });
     let user = request.user.as_ref().map(|user| ("user", user.name.clone()));
-    QuerySource { address, details: user.into_iter().chain(given).collect() }
+    QuerySource {
+        owner: owner_of(request),
+        address,
+        details: user.into_iter().chain(given).collect(),
+    }
+}
+
+/// Whose queries those of a request are: its user's, as far as they are for the same tenants.
+/// Without users, they are its machine's.
+pub(super) fn owner_of(request: &Request) -> String {
+    match &request.user {
+        Some(user) => {
+            let tenants = user.tenants.as_ref().map(|of| of.names.join("|"));
+            // A user's name has no colon.
+            [&user.name, ":", &tenants.unwrap_or_default()].concat()
+        }
+        // A proxy on the node's machine has the same address as a local client.
+        None if request.is_local => "local".to_owned(),
+        None => request.peer.map(|peer| peer.ip().to_canonical().to_string()).unwrap_or_default(),
+    }
 }
 
 fn shorten(text: &str) -> &str {

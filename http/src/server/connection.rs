@@ -3,7 +3,7 @@
 
 use super::receive::{REJECTED_BODY_BYTES_MAX, SMALL_BODY_BYTES, grow_head};
 use super::stream::{self, Chunks};
-use super::{BodyStream, Handler, ServerState, grpc, response};
+use super::{BodyStream, Cors, Handler, ServerState, grpc, response};
 use crate::gzip;
 use crate::message::{Method, Request, Response};
 use crate::wire::WireError;
@@ -113,6 +113,8 @@ struct Connection<'a, H> {
     start: usize,
     outbound: Vec<u8>,
     request: Request,
+    /// For the response to `request`, whose headers may be freed before that is sent.
+    cors: Cors,
     responded_at: Option<Monotonic>,
 }
 
@@ -127,6 +129,7 @@ pub(super) async fn run<H: Handler>(shared: &ServerState<H>, stream: TcpStream, 
         start: 0,
         outbound: Vec::new(),
         request,
+        cors: Cors::default(),
         responded_at: None,
     };
 
@@ -174,6 +177,7 @@ pub(super) async fn reject<H: Handler>(shared: &ServerState<H>, stream: TcpStrea
         start: 0,
         outbound: Vec::new(),
         request,
+        cors: Cors::default(),
         responded_at: None,
     };
     if connection.send(response, Method::Get, false, true).await.is_ok() {
@@ -187,6 +191,7 @@ impl<H: Handler> Connection<'_, H> {
         let head = caught(pin!(self.read_head())).await?;
         let begun = time::now();
         self.request.idle = begun.since(self.responded_at.take().unwrap_or(begun));
+        self.cors = self.shared.handler.cors(&self.request);
 
         let mut response = match self.shared.admit_head(&mut self.request).await? {
             Ok(()) if self.shared.handler.streams_body(&self.request) => {
@@ -559,7 +564,14 @@ impl<H: Handler> Connection<'_, H> {
         self.shared.handler.complete(&mut response);
         let mut out = std::mem::take(&mut self.outbound);
         out.clear();
-        response::write_head(&mut out, &response, &self.shared.date, keep_alive, is_1_1);
+        response::write_head(
+            &mut out,
+            &response,
+            &self.cors,
+            &self.shared.date,
+            keep_alive,
+            is_1_1,
+        );
 
         let has_body = response::has_body(method, response.status);
         let joined = response.body.len() <= response::JOIN_BYTES_MAX;
@@ -590,7 +602,7 @@ impl<H: Handler> Connection<'_, H> {
         let mut chunks = Chunks::begin(&mut response, head.accepts_gzip);
         shared.handler.complete(&mut response);
         let mut out = Vec::new();
-        response::write_head(&mut out, &response, &shared.date, keep_alive, true);
+        response::write_head(&mut out, &response, &self.cors, &shared.date, keep_alive, true);
 
         let Response { status, body, rest, route, .. } = response;
         let sending = async {

@@ -1,5 +1,6 @@
 //! Serializes responses, and builds those that the server sends without a handler.
 
+use super::Cors;
 use super::date::DateLine;
 use crate::api::route::write_format;
 use crate::api::{ApiError, NO_MEMORY_RETRY_S};
@@ -16,15 +17,11 @@ pub(super) const JOIN_BYTES_MAX: usize = 16 << 10;
 /// Seconds after which a write that arrived too slowly may be sent again.
 pub(super) const TOO_SLOW_RETRY_S: u32 = 1;
 
-/// M3's CORS headers, on every response.
-const CORS: &[u8] = b"Access-Control-Allow-Origin: *\r\n\
-    Access-Control-Allow-Headers: accept, content-type, authorization\r\n\
-    Access-Control-Allow-Methods: POST, GET, OPTIONS, PUT, DELETE\r\n";
-
 /// Appends the head of `response` to `out`.
 pub(super) fn write_head(
     out: &mut Vec<u8>,
     response: &Response,
+    cors: &Cors,
     date: &DateLine,
     keep_alive: bool,
     is_1_1: bool,
@@ -32,7 +29,7 @@ pub(super) fn write_head(
     let status = response.status;
     write!(out, "HTTP/1.1 {status} {}\r\n", reason(status)).expect("writing to a Vec succeeds");
     date.write(out, Timestamp(time::wall_ns()));
-    out.extend_from_slice(CORS);
+    cors.write(out);
     for (name, value) in &response.headers {
         out.extend_from_slice(name.as_bytes());
         out.extend_from_slice(b": ");

@@ -102,6 +102,7 @@ pub fn parse(bytes: &[u8], body_max: usize, request: &mut Request) -> Result<Hea
     }
 
     let is_1_1 = parsed.version == Some(1);
+    request.is_http_1_0 = !is_1_1;
     let method = parsed.method.unwrap_or_default();
     request.method = Method::from_name(method)
         .ok_or_else(|| WireError::UnknownMethod(method.chars().take(32).collect()))?;

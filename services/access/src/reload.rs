@@ -21,9 +21,9 @@ pub enum ReloadError {
     #[error("{section} {lost}; if that is meant, restart the node")]
     WeakerTls { section: &'static str, lost: &'static str },
     #[error(
-        "{0} was removed from users but still has a password in basic_auth_users, which would make \
-         them an administrator; remove the password too, or list them in users with the rights \
-         they should have"
+        "{0} was removed from users but still has a password in basic_auth_users, which would lift \
+         their restrictions; remove the password too, or list them in users with the rights they \
+         should have"
     )]
     Unlisted(String),
     #[error(
@@ -77,7 +77,9 @@ fn check_user(before: &Account, next: &Account) -> Result<(), ReloadError> {
     let old = &before.user;
     let new = &next.user;
     let name = &next.user.name;
-    if !next.is_listed && (old.permissions != Permissions::ALL || old.is_tenant_restricted()) {
+    let was_restricted =
+        old.permissions.is_some_and(|had| had != Permissions::ALL) || old.is_tenant_restricted();
+    if was_restricted && new.permissions.is_none() {
         return Err(ReloadError::Unlisted(name.clone()));
     }
 

@@ -1,10 +1,12 @@
-//! Creates tokens and password hashes for the web configuration file.
+//! Creates tokens, password hashes and a cluster's certificate for the web configuration file.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use m3_config::ConfigError;
 use m3_config::web::{WebConfig, print_token};
+use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair};
 use sha2::{Digest, Sha256};
+use std::net::IpAddr;
 use std::path::Path;
 
 /// The prefix of tokens, by which people and secret scanners recognize a leaked one.
@@ -14,7 +16,7 @@ const COST: u32 = 10;
 /// bcrypt ignores the bytes of a password beyond this length.
 const PASSWORD_BYTES_MAX: usize = 72;
 
-/// Why a token or a password hash cannot be created.
+/// Why a token, a password hash or a certificate cannot be created.
 #[derive(Debug, thiserror::Error)]
 pub enum SecretError {
     #[error(transparent)]
@@ -28,6 +30,10 @@ pub enum SecretError {
     LongPassword(usize),
     #[error(transparent)]
     Bcrypt(#[from] bcrypt::BcryptError),
+    #[error("{0:?} is not a host name or an IP address; leave out ports and schemes")]
+    Host(String),
+    #[error("cannot create a certificate: {0}")]
+    Certificate(#[from] rcgen::Error),
 }
 
 /// Creates a token for the user `name`, and returns it with its line for the section `users`.
@@ -67,4 +73,25 @@ pub fn hash_password(typed: &str) -> Result<String, SecretError> {
     let hash = bcrypt::hash_with_result(password, COST)?;
     // As htpasswd writes it, which every exporter reads.
     Ok(hash.format_for_version(bcrypt::Version::TwoY))
+}
+
+/// Creates the certificate that all nodes of a cluster share, and its key, both as PEM. It signs
+/// itself and does not expire. Nodes accept it for any host, but etcd only for `hosts`.
+pub fn cluster_certificate(hosts: &[String]) -> Result<(String, String), SecretError> {
+    let is_of_name = |c: char| c.is_ascii_alphanumeric() || "-._*".contains(c);
+    let is_host = |host: &&String| {
+        host.parse::<IpAddr>().is_ok() || !host.is_empty() && host.chars().all(is_of_name)
+    };
+    if let Some(wrong) = hosts.iter().find(|host| !is_host(host)) {
+        return Err(SecretError::Host(wrong.clone()));
+    }
+
+    let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
+    let mut params = CertificateParams::new([hosts, &local].concat())?;
+    params.distinguished_name.push(DnType::CommonName, "m3ring");
+    params.extended_key_usages =
+        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+
+    let key = KeyPair::generate()?;
+    Ok((params.self_signed(&key)?.pem(), key.serialize_pem()))
 }

@@ -109,17 +109,10 @@ impl WebFile {
         let apply = async |contents: &Contents| {
             let rules = current.borrow().next_rules(&self.path, contents);
             let rules = rules.map_err(|error| Rejection::Transient(error.to_string()))?;
-            let before =
-                current.replace(Loaded { contents: contents.clone(), rules: Arc::clone(&rules) });
+            current.replace(Loaded { contents: contents.clone(), rules: Arc::clone(&rules) });
 
             let file = self.path.display();
             tracing::info!(%file, access = %rules.config, "new rules are in force");
-            let warned = before.rules.config.warning();
-            if let Some(line) = rules.config.warning().filter(|line| Some(line) != warned.as_ref())
-            {
-                tracing::warn!(%file, "{line}");
-            }
-
             self.tls.set(rules.acceptor());
             set(rules).await;
             Ok(())

@@ -10,7 +10,7 @@ mod carbon;
 mod m3msg;
 mod statsd;
 
-use m3_config::Config;
+use m3_config::{Config, ListenerKind};
 use m3_coordinator::{Coordinator, CoordinatorError, IngestRequest};
 use m3_formats::Skipped;
 use m3_io::mesh::Port;
@@ -23,6 +23,7 @@ use m3_metric::{RejectedSamples, WriteBatch, WriteOutcome};
 use m3_state::message::NodeMessage;
 use m3_telemetry::LinesStats;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -45,19 +46,6 @@ pub enum ListenError {
     Closing,
 }
 
-/// Where lines are received.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LineAddresses {
-    /// Carbon's lines, over TCP and UDP.
-    pub carbon: Option<SocketAddr>,
-    /// Carbon's pickled messages, over TCP.
-    pub pickle: Option<SocketAddr>,
-    /// StatsD's lines, over TCP and UDP.
-    pub statsd: Option<SocketAddr>,
-    /// The messages of M3's aggregators, over TCP.
-    pub m3msg: Option<SocketAddr>,
-}
-
 /// The line protocol listeners of one core.
 pub struct Lines {
     store: Rc<LineStore>,
@@ -66,7 +54,7 @@ pub struct Lines {
     m3msg: Rc<M3msgHandler>,
     stats: Rc<LineStats>,
     /// On core 0: the UDP ports of the node.
-    ports: RefCell<Vec<u16>>,
+    ports: RefCell<BTreeSet<u16>>,
 }
 
 impl Lines {
@@ -89,44 +77,54 @@ impl Lines {
         Self { store, carbon, statsd, m3msg, stats: Rc::default(), ports: RefCell::default() }
     }
 
-    /// Listens on `at` until `stop` closes. Each listener holds a pass of `served`, and so does the
-    /// StatsD flush task.
-    pub fn listen(&self, at: LineAddresses, stop: &Gate, served: &Gate) -> Result<(), ListenError> {
-        let carbon = self.carbon.as_ref();
-        let pickle = carbon.map(|carbon| Rc::new(carbon.for_pickles()));
-        let carbon_lines = Framing::Lines(m3_formats::carbon::LINE_BYTES_MAX);
-        let messages = Framing::Messages(m3_formats::carbon::MESSAGE_BYTES_MAX);
-        let statsd_lines = Framing::Lines(m3_formats::statsd::LINE_BYTES_MAX);
-        if self.store.coordinator.core() == CoreId::FIRST {
-            *self.ports.borrow_mut() =
-                [at.carbon, at.statsd].iter().flatten().map(SocketAddr::port).collect();
-        }
-
+    /// Opens those of `listeners` that are for a line protocol or m3msg, until `stop` closes. Each
+    /// holds a pass of `served`, and so does the StatsD flush task.
+    pub fn listen(
+        &self,
+        listeners: &[(ListenerKind, SocketAddr)],
+        stop: &Gate,
+        served: &Gate,
+    ) -> Result<(), ListenError> {
         let open = Listeners { stats: &self.stats, stop, served };
-        if let (Some(addr), Some(carbon)) = (at.carbon, carbon) {
-            open.connections(addr, carbon_lines, carbon)?;
-            open.packets(addr, carbon)?;
-        }
-        if let (Some(addr), Some(pickle)) = (at.pickle, &pickle) {
-            open.connections(addr, messages, pickle)?;
-        }
-        if let Some(addr) = at.m3msg {
-            let messages = Framing::Messages(m3_formats::m3msg::MESSAGE_BYTES_MAX);
-            let open = Listeners { stats: &self.m3msg.sockets, stop, served };
-            open.connections(addr, messages, &self.m3msg)?;
-        }
+        for &(kind, addr) in listeners {
+            if kind.takes_packets() && self.store.coordinator.core() == CoreId::FIRST {
+                self.ports.borrow_mut().insert(addr.port());
+            }
 
-        if let Some(addr) = at.statsd {
-            open.connections(addr, statsd_lines, &self.statsd)?;
-            open.packets(addr, &self.statsd)?;
-            let statsd = Rc::clone(&self.statsd);
-            let stop = stop.clone();
-            let pass = open.pass()?;
-            spawn(async move {
-                statsd.flush_always(&stop).await;
-                drop(pass);
-            });
+            match (kind, &self.carbon) {
+                (ListenerKind::Carbon, Some(carbon)) => {
+                    let lines = Framing::Lines(m3_formats::carbon::LINE_BYTES_MAX);
+                    open.connections(addr, lines, carbon)?;
+                    open.packets(addr, carbon)?;
+                }
+                (ListenerKind::Pickle, Some(carbon)) => {
+                    let messages = Framing::Messages(m3_formats::carbon::MESSAGE_BYTES_MAX);
+                    open.connections(addr, messages, &Rc::new(carbon.for_pickles()))?;
+                }
+                (ListenerKind::M3msg, _) => {
+                    let messages = Framing::Messages(m3_formats::m3msg::MESSAGE_BYTES_MAX);
+                    let open = Listeners { stats: &self.m3msg.sockets, stop, served };
+                    open.connections(addr, messages, &self.m3msg)?;
+                }
+                (ListenerKind::Statsd, _) => self.listen_for_statsd(addr, &open)?,
+                _ => {}
+            }
         }
+        Ok(())
+    }
+
+    fn listen_for_statsd(&self, addr: SocketAddr, open: &Listeners<'_>) -> Result<(), ListenError> {
+        let lines = Framing::Lines(m3_formats::statsd::LINE_BYTES_MAX);
+        open.connections(addr, lines, &self.statsd)?;
+        open.packets(addr, &self.statsd)?;
+
+        let statsd = Rc::clone(&self.statsd);
+        let stop = open.stop.clone();
+        let pass = open.pass()?;
+        spawn(async move {
+            statsd.flush_always(&stop).await;
+            drop(pass);
+        });
         Ok(())
     }
 

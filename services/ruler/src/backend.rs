@@ -259,7 +259,7 @@ impl<'a> GroupBackend<'a> {
         let restriction =
             (!matchers.is_empty()).then(|| TagRestriction { matchers, strip: Vec::new() });
         FetchOptions {
-            caller: Caller { restriction, tenants, ..Caller::default() },
+            caller: Caller { restriction, tenants },
             fans_out: true,
             ..FetchOptions::default()
         }
@@ -347,7 +347,7 @@ impl<'a> GroupBackend<'a> {
             start_ms: time_ms,
             end_ms: time_ms,
             step_ms: 0,
-            source: QuerySource { address: "ruler".to_owned(), details },
+            source: QuerySource { owner: String::new(), address: "ruler".to_owned(), details },
         });
 
         let mut query = Box::pin(coordinator.engine.query(&request));

@@ -16,6 +16,7 @@ use m3_metric::{MatchOp, Matcher};
 use m3_remotes::SiteError;
 use rule_files::{Namespace, RuleFilesError, missing_directories, missing_files, read_files};
 use std::hash::{BuildHasher, RandomState};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,6 +44,13 @@ pub enum SettingsError {
     Bucket(#[from] BucketError),
     #[error("there is no CPU to run on: give a list with --cores")]
     NoCpu,
+    #[error(
+        "db.listenAddress is {0}, where anyone who connects could read, write and delete all data. \
+         Run m3ring cluster certificate, and add the line that it prints to the file of \
+         --web.config.file on every node. To upgrade a running cluster, or on a private network, \
+         add `peers: {{allowPlaintext: true}}` to the configuration instead"
+    )]
+    OpenPeerPort(SocketAddr),
     #[error(transparent)]
     Web(#[from] WebError),
     #[error(transparent)]
@@ -159,7 +167,7 @@ impl Settings {
             shares,
             memory_limit,
             restriction: config.query.restrict.as_ref().map(restriction),
-            web: config.web_config_file.as_deref().map(WebFile::open).transpose()?,
+            web: open_web_file(config)?,
             bucket: bucket(config)?,
             relabeling: Arc::new(relabeling.transpose()?.unwrap_or_default()),
             rule_files: rule_files.into(),
@@ -181,11 +189,26 @@ impl Settings {
                 unused_series_min: 10_000,
             },
             tick_every: Duration::from_secs(10),
-            links: m3_peer::Options::default(),
+            links: m3_peer::Options {
+                allows_plaintext: config.allows_plaintext_peers,
+                ..Default::default()
+            },
             cells_per_part: None,
             hash_seed: 0,
             config: config.clone(),
         })
+    }
+}
+
+/// Reads the web configuration, which must protect the port for other nodes unless that is local.
+fn open_web_file(config: &Config) -> Result<Option<WebFile>, SettingsError> {
+    let web = config.web_config_file.as_deref().map(WebFile::open).transpose()?;
+    let has_tls = web.as_ref().is_some_and(|web| web.rules().links.is_some());
+    match config.address_for_nodes() {
+        Some(addr) if !(has_tls || config.allows_plaintext_peers || addr.ip().is_loopback()) => {
+            Err(SettingsError::OpenPeerPort(addr))
+        }
+        _ => Ok(web),
     }
 }
 

@@ -8,7 +8,6 @@ use crate::node::start::{self, Replay};
 use crate::node::{CorePlan, MESH_CAPACITY, shared};
 use m3_io::mesh::mesh;
 use m3_io::{CoreId, blocking, driver, runtime, spawn};
-use m3_listeners::LineAddresses;
 use m3_shard::commitlog::segment::Listing;
 use m3_shard::commitlog::{SegmentId, release};
 use m3_shard::register;
@@ -58,16 +57,7 @@ pub(super) fn flush_logs(settings: &Settings) -> Result<Flushed, FoundError> {
         listing: listing.clone(),
         log_dir: log_dir.clone(),
         blocks_dir: config.data_dir.join(BLOCKS_DIR),
-        api_addr: config.http_listen,
-        more_api_addrs: Vec::new(),
-        metrics_addr: config.metrics_listen,
-        lines_addr: LineAddresses::default(),
-        packets: Arc::default(),
-        aggregator_addr: None,
-        sites_addr: None,
-        otlp_addr: None,
-        probes_addr: None,
-        node_addr: None,
+        listeners: Arc::default(),
         port,
         data,
         shares,

@@ -20,6 +20,8 @@ pub fn run(data: &[u8]) {
     // Ignored and unsupported keys are printed only in a comment, so they do not load back.
     let mut wanted = Config { ignored_keys: Vec::new(), unsupported_keys: Vec::new(), ..config };
     wanted.prometheus.problems.clear();
+    // Default addresses are printed like given ones.
+    wanted.given_addresses.clone_from(&again.given_addresses);
     // The secrets for connections to other data centers (`sites`) are not printed, so they do not
     // load back. This compares the `Debug` output, which hides the secrets too.
     assert_eq!(format!("{:?}", again.sites), format!("{:?}", wanted.sites), "{printed}");

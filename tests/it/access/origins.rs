@@ -64,8 +64,8 @@ fn a_page_of_another_origin_reads_and_changes_nothing() {
 
 #[test]
 fn the_nodes_own_pages_and_allowed_origins_may_change_things() {
-    let node =
-        start_with("http: {allowedOrigins: ['HTTPS://Tools.example:443/']}", &["--cores", "0"]);
+    let config = "http: {allowedOrigins: ['HTTPS://Tools.example:443/']}";
+    let node = start_with(config, &["--cores", "0", "--web.enable-admin-api"]);
     let port = node.api.port();
     let delete = |host: &str, headers: &str| {
         let request =
@@ -102,6 +102,24 @@ fn the_nodes_own_pages_and_allowed_origins_may_change_things() {
         let failed = Node::try_start_in(open.dir(), &["--http.allowedOrigins", wrong]).unwrap_err();
         assert!(failed.stderr.contains("expected origins without a path"), "{}", failed.stderr);
     }
+}
+
+#[test]
+fn only_the_pages_that_the_cors_flag_names_may_read() {
+    let node = Node::start(&["--cores", "0", "--web.cors.origin", r"https://(a|b)\.example"]);
+    for method in ["GET", "OPTIONS"] {
+        let allowed = |origin| {
+            let response = node.client().send(method, "/api/v1/labels", &[("Origin", origin)], b"");
+            assert!(response.header("vary").unwrap().contains("Origin"), "a cache needs it");
+            response.header("access-control-allow-origin").map(str::to_owned)
+        };
+        assert_eq!(allowed("https://b.example").as_deref(), Some("https://b.example"));
+        assert_eq!(allowed("https://b.example.other.example"), None);
+        assert_eq!(allowed("null"), None);
+    }
+
+    let failed = Node::try_start_in(node.dir(), &["--web.cors.origin", "("]).unwrap_err();
+    assert!(failed.stderr.contains("http.corsOrigin"), "{}", failed.stderr);
 }
 
 #[test]

@@ -329,7 +329,7 @@ struct Fixture {
     theirs: Client,
 }
 
-const WITH_HEADER: [&str; 3] = ["--tenants.label", "team", "--tenants.header=true"];
+const WITH_HEADER: [&str; 2] = ["--tenants.label", "team"];
 
 /// A node with a user for each of the teams `a` and `b`.
 fn with_users(args: &[&str]) -> Fixture {
@@ -449,7 +449,6 @@ fn node_wide_endpoints_reject_a_restricted_user() {
         "/metrics",
         "/api/v1/status/tsdb/blocks",
         "/api/v1/status/config",
-        "/api/v1/status/active_queries",
         "/debug/dump",
         "/api/v1/namespace",
     ] {
@@ -460,4 +459,53 @@ fn node_wide_endpoints_reject_a_restricted_user() {
     let mut labels = Vec::new();
     put_bytes(&mut labels, 1, b"a");
     client.send("POST", "/api/v1/write", &[], &labels).expect(400);
+}
+
+#[test]
+fn a_request_that_names_a_tenant_is_never_served_as_if_it_had_not() {
+    let now = now_ms();
+    let mut node = Node::start(&["--cores", "0"]);
+    node.client().write("shared", &[(now, 1.0)]).expect(200);
+
+    // The sender keeps its samples until the operator has decided.
+    let mut named = node.client().of_tenant("a");
+    let rejected = named.write("shared", &[(now, 2.0)]).expect(503);
+    assert!(rejected.text().contains("tenants.label"), "{}", rejected.text());
+    for (method, path, permission) in super::routes(&node) {
+        let response = named.send(&method, &path, &[], b"");
+        let is_rejected = response.status >= 400 && response.text().contains("tenants.label");
+        assert_eq!(is_rejected, permission.is_some(), "{method} {path}");
+    }
+    assert_eq!(node.client().of_tenant("anonymous").number("shared", now), 1.0);
+
+    node.restart(&["--cores", "0", "--tenants.header=false"]);
+    assert_eq!(node.client().of_tenant("a").number("shared", now), 1.0);
+
+    node.restart(&["--cores", "0", "--tenants.label", "team"]);
+    let mut named = node.client().of_tenant("a");
+    named.write("shared", &[(now, 2.0)]).expect(200);
+    assert_eq!(named.number("sum(shared)", now), 2.0);
+    assert_eq!(node.client().number("sum(shared)", now), 3.0);
+}
+
+#[test]
+fn users_see_only_their_own_queries() {
+    let users = [
+        user("anna", "rights: [read]"),
+        user("bert", "rights: [read]"),
+        user("team", "rights: [read, admin], labels: {team: a}"),
+        user("root", "rights: [read, admin]"),
+    ];
+    let node = start(&section(&users.each_ref()), &["--cores", "0,1"]);
+    let names = ["of_anna", "of_bert", "of_team", "of_root"];
+    let mut clients = users.map(|user| node.client().authorized(&user.proof));
+    for (client, name) in clients.iter_mut().zip(names) {
+        client.instant(name, now_ms());
+    }
+
+    let seen = clients.map(|mut client| {
+        let top = client.get("/api/v1/status/top_queries").expect(200).text();
+        Vec::from_iter(names.into_iter().filter(|name| top.contains(name)))
+    });
+    assert_eq!(seen, [&names[..1], &names[1..2], &names[2..3], &names[..]]);
 }

@@ -2,11 +2,15 @@
 
 use super::machines::{NodeSpec, TestCluster, prepare};
 use super::{rejection, sample, value};
-use crate::harness::{Client, PATIENCE, now_ms, parse_exposition, program, until, wait_until};
+use crate::harness::{
+    Client, PATIENCE, TempDir, assert_contains, now_ms, parse_exposition, program, until,
+    wait_until,
+};
 use m3_testing::etcd::Etcd;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use serde_json::json;
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::process::{Command, Output};
 
 const WEB: &str = "tls_cluster_config: {cert_file: n.pem, key_file: n.key, client_ca_file: ca.pem}";
@@ -93,6 +97,63 @@ fn only_nodes_with_a_certificate_of_the_cluster_take_part() {
     certify(&specs[2], &ours);
     write_until_accepted(&mut c.client(), "inside", now);
     a.wait_for_log("takes a restart");
+}
+
+#[test]
+fn a_port_for_nodes_beyond_loopback_needs_tls_or_consent() {
+    let dir = TempDir::new("peers");
+    let file = "db: {listenAddress: '0.0.0.0:9000', discovery: {type: m3db_cluster, m3dbCluster: \
+                {endpoints: ['127.0.0.1:1']}}}";
+    fs::write(dir.path().join("n.yml"), file).unwrap();
+    let run = |words: &str| {
+        Command::new(program()).args(words.split(' ')).current_dir(dir.path()).output().unwrap()
+    };
+
+    let rejected = String::from_utf8(run("--check -f n.yml").stderr).unwrap();
+    assert_contains(&rejected, &["m3ring cluster certificate", "allowPlaintext"]);
+    assert!(run("--check -f n.yml --peers.allowPlaintext").status.success());
+
+    let line = run("cluster certificate tls db1").stdout;
+    fs::write(dir.path().join("web.yml"), &line).unwrap();
+    assert!(run("--check -f n.yml --web.config.file web.yml").status.success());
+
+    // A second certificate would cut the node off from the others.
+    let key = dir.path().join("tls/cluster.key");
+    let first = fs::read(&key).unwrap();
+    assert_eq!(run("cluster certificate tls db1").stdout, line);
+    assert_eq!(fs::read(&key).unwrap(), first);
+    assert_eq!(fs::metadata(&key).unwrap().mode() & 0o007, 0, "others cannot read the key");
+}
+
+#[test]
+#[ignore = "system"]
+fn a_running_cluster_turns_tls_on_node_by_node() {
+    let Some(mut three) = TestCluster::start(3) else { return };
+    let dir = TempDir::new("certificate");
+    let made = Command::new(program()).args(["cluster", "certificate"]).arg(dir.path()).output();
+    let web = String::from_utf8(made.unwrap().stdout).unwrap();
+
+    let now = now_ms();
+    for (round, is_optional) in [true, false].into_iter().enumerate() {
+        for at in 0..3 {
+            write(&three.specs[at], "web.yml", &web);
+            three.specs[at].configure(&format!(
+                "web: {{configFile: web.yml}}\npeers: {{allowPlaintext: {is_optional}}}"
+            ));
+            three.restart(&[at]);
+            three.wait_until_ready(at);
+            three.wait_until_linked();
+            three.client(at).write(&format!("step_{round}_{at}"), &[(now, 1.0)]).expect(200);
+        }
+    }
+    assert_eq!(value(&mut three.client(0), "count({__name__=~'step.*'})", now), Some(6.0));
+
+    // Now a node without the certificate stays outside.
+    three.specs[2].configure("{}");
+    three.restart(&[2]);
+    let failures = "m3ring_link_failures_total{direction=\"out\"}";
+    wait_until("its links fail", || three.node(2).metric(failures) > 3.0);
+    assert!(three.client(2).write("outside", &[(now, 1.0)]).status >= 500);
 }
 
 #[test]

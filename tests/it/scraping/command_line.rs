@@ -130,15 +130,6 @@ fn all_listen_addresses_serve_and_a_bare_port_has_both_families() {
 }
 
 #[test]
-fn a_restricted_api_is_a_reason_to_name_the_port_of_the_metrics() {
-    let dir = prepare(&json!({}));
-    let warns = |flags: &[&str]| check(&dir, flags).contains("port 7203 of all interfaces");
-    assert!(warns(&["--web.listen-address=127.0.0.1:9090"]));
-    assert!(!warns(&["--web.listen-address=127.0.0.1:9090", "--metrics.listen=0.0.0.0:7203"]));
-    assert!(!warns(&["--web.listen-address=:9090"]));
-}
-
-#[test]
 fn missing_files_are_skipped_until_they_exist_and_then_must_stay() {
     let files = json!({ "rule_files": ["rules.yml"], "scrape_config_files": ["jobs.yml"] });
     let node = start_with(&files, &[]);
@@ -204,8 +195,8 @@ fn remote_write_is_a_problem_until_it_is_forwarded() {
     let file = json!({ "remote_write": [{ "url": url }], "remote_read": [{ "url": url }],
         "writeForwarding": { "promRemoteWrite": { "interval": "1s" } } });
 
-    let node = start_with(&file, &["--no-web.enable-admin-api"]);
-    let ignored = ["--remote-write=forward", "ignores remote_read", "--no-web.enable-admin-api"];
+    let node = start_with(&file, &["--agent"]);
+    let ignored = ["--remote-write=forward", "ignores remote_read", "--agent"];
     assert_contains(&problems(&node), &ignored);
     assert_eq!(data(&mut node.client(), "/api/v1/status/config")["site"]["targets"], 0);
 

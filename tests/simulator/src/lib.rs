@@ -431,6 +431,7 @@ fn settings(rng: &mut Rng) -> Settings {
     settings.shares = DescriptorShares { files: 6, connections: 1000 };
     settings.config.http_listen = "127.0.0.1:7201".parse().expect("an address");
     settings.config.metrics_listen = "127.0.0.1:7203".parse().expect("an address");
+    settings.config.exposure.has_admin_api = true;
     settings.segment_bytes = 16 << (10 + rng.below(4));
     settings.flush.log_bytes_max = 1 << (6 + rng.below(10));
     settings.flush.check_every = Duration::from_millis(rng.between(1, 200));

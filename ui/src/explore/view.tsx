@@ -1,5 +1,5 @@
 // The Explore view: metrics, cardinality and unused metrics.
-import { useRole } from '../scope/role'
+import { useRole } from '../scope/user'
 import { readScope } from '../scope/scope'
 import { go, paramsOf } from '../ui/router'
 import { Tabs } from '../ui/tabs'

@@ -1,4 +1,5 @@
-// The query history of this browser for each language, newest first.
+// The query history of this browser for each user and language, newest first.
+import { knownUser, loadUser } from '../scope/user'
 import { readStored, store } from '../ui/stored'
 import type { Language } from './state'
 
@@ -6,9 +7,23 @@ const KEPT_MAX = 200
 const BYTES_MAX = 10_000
 const KEYS = { promql: 'history', graphite: 'graphite-history' }
 
+/** Undefined as long as it is unknown whose history it would be. */
+function keyOf(language: Language): string | undefined {
+  const name = knownUser()?.name
+  if (name === undefined) return undefined
+  return name === null ? KEYS[language] : `${KEYS[language]}:${name}`
+}
+
+function write(language: Language, history: string[]): void {
+  const key = keyOf(language)
+  if (key !== undefined) store(key, JSON.stringify(history))
+}
+
 export function readHistory(language: Language): string[] {
+  const key = keyOf(language)
+  if (key === undefined) return []
   try {
-    const kept: unknown = JSON.parse(readStored(KEYS[language]) ?? '[]')
+    const kept: unknown = JSON.parse(readStored(key) ?? '[]')
     return Array.isArray(kept) ? kept.filter((one) => typeof one === 'string') : []
   } catch {
     return []
@@ -18,10 +33,12 @@ export function readHistory(language: Language): string[] {
 export function remember(language: Language, expr: string): void {
   const text = expr.trim()
   if (text === '' || text.length > BYTES_MAX) return
-  const others = readHistory(language).filter((one) => one !== text)
-  store(KEYS[language], JSON.stringify([text, ...others].slice(0, KEPT_MAX)))
+  void loadUser().then(() => {
+    const others = readHistory(language).filter((one) => one !== text)
+    write(language, [text, ...others].slice(0, KEPT_MAX))
+  })
 }
 
 export function forget(language: Language): void {
-  store(KEYS[language], '[]')
+  write(language, [])
 }

@@ -3,8 +3,8 @@ import { useFetch } from '../ui/fetch'
 import { go } from '../ui/router'
 import type { ViewProps } from '../views'
 import { type Choice, storageChoices, tenantChoices } from './choices'
-import { useRole } from './role'
 import { readScope } from './scope'
+import { useRole } from './user'
 import './scope.css'
 
 export function ScopeBar({ params }: ViewProps) {

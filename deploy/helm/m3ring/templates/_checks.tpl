@@ -31,7 +31,7 @@
 {{- if and (.Values.auth).adminTokenSecret (not .Values.auth.users) }}
   {{- fail "auth.adminTokenSecret needs auth.users, with the hash of that token" }}
 {{- end }}
-{{- range $key, $value := pick (.Values.tenants | default dict) "header" "defaults" "overrides" }}
+{{- range $key, $value := pick (.Values.tenants | default dict) "defaults" "overrides" }}
   {{- if and $value (not $.Values.tenants.label) }}
     {{- fail (printf "tenants.%s needs tenants.label, the label whose values are the tenants" $key) }}
   {{- end }}

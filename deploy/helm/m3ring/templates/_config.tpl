@@ -157,6 +157,9 @@ AWS_REGION: {{ quote . }}
 {{- $endpoints := $etcd.endpoints | default list }}
 {{- range include "m3ring.etcdMembers" . | fromJson }}{{ $endpoints = append $endpoints (printf "%s:2379" .) }}{{ end -}}
 role: all
+{{- if (.Values.tls).allowPlaintext }}
+peers: {allowPlaintext: true}
+{{- end }}
 db:
   hostID: {resolver: hostname}
   listenAddress: "{{ include "m3ring.listenHost" . }}:9000"
@@ -178,7 +181,14 @@ db:
       {{- end }}
 {{- end }}
 
-{{- /* The web configuration, or nothing if there are neither users nor TLS. */ -}}
+{{- /* Whether the chart creates the certificate for TLS between nodes. It cannot add one to a user's own web configuration. */ -}}
+{{- define "m3ring.createsCertificate" -}}
+{{- if and (.Values.cluster).enabled (not (.Values.tls).clusterSecretName) }}
+  {{- if not (include "m3ring.given" (dict "root" . "role" "storage") | fromYaml).web }}true{{ end }}
+{{- end }}
+{{- end }}
+
+{{- /* The web configuration, or nothing if there are neither users nor TLS. secret.yaml fills in a certificate that it creates. */ -}}
 {{- define "m3ring.web" -}}
 {{- $web := dict }}
 {{- range $name, $user := (.Values.auth).users }}
@@ -190,6 +200,8 @@ db:
 {{- end }}
 {{- if (.Values.tls).clusterSecretName }}
   {{- $_ := set $web "tls_cluster_config" (dict "cert_file" "cluster/tls.crt" "key_file" "cluster/tls.key" "client_ca_file" "cluster/ca.crt") }}
+{{- else if include "m3ring.createsCertificate" . }}
+  {{- $_ := set $web "tls_cluster_config" dict }}
 {{- end }}
 {{- with $web }}{{ toYaml . }}{{ end }}
 {{- end }}

@@ -16,6 +16,9 @@ metadata:
     # A node reloads its users and certificates, but only a restart turns a protection off.
     checksum/web: {{ omit (fromYaml .) "basic_auth_users" | keys | sortAlpha | join "," | sha256sum }}
     {{- end }}
+    {{- if include "m3ring.createsCertificate" $root }}
+    m3ring/certificate: created
+    {{- end }}
     {{- with $values.podAnnotations }}
     {{- include "m3ring.strings" . | nindent 4 }}
     {{- end }}

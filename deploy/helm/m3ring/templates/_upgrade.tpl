@@ -1,6 +1,6 @@
 {{- /* What depends on the pods that run. `helm template` sees none, so there these templates do nothing. */ -}}
 
-{{- /* The pods of a role by name, as JSON: {ready, revision, configMap, hasPeers}. */ -}}
+{{- /* The pods of a role by name, as JSON: {ready, revision, configMap, hasPeers, hasCreatedCertificate}. */ -}}
 {{- define "m3ring.livePods" -}}
 {{- $selector := include "m3ring.roleSelector" . | fromYaml }}
 {{- $pods := dict }}
@@ -8,6 +8,7 @@
   {{- $labels := .metadata.labels | default dict }}
   {{- if deepEqual $selector (pick $labels "app.kubernetes.io/name" "app.kubernetes.io/instance") }}
     {{- $pod := dict "ready" false "revision" (get $labels "m3ring/revision") }}
+    {{- $_ := set $pod "hasCreatedCertificate" (hasKey (.metadata.annotations | default dict) "m3ring/certificate") }}
     {{- range (.status).conditions }}{{ if eq .type "Ready" }}{{ $_ := set $pod "ready" (eq .status "True") }}{{ end }}{{ end }}
     {{- if .metadata.deletionTimestamp }}{{ $_ := set $pod "ready" false }}{{ end }}
     {{- range .spec.volumes }}{{ if eq .name "config" }}{{ $_ := set $pod "configMap" (.configMap).name }}{{ end }}{{ end }}
@@ -60,16 +61,27 @@ data:
   {{- with include "m3ring.livePods" $role | fromJson }}
     {{- $_ := set $role "pods" . }}
     {{- include "m3ring.checkRemovals" $role }}
+    {{- include "m3ring.checkCertificates" $role }}
     {{- if $names }}{{ include "m3ring.checkRestarts" $role }}{{ end }}
   {{- end }}
 {{- end }}
 {{- end }}
 
-{{- /* These two take {root, role, pods, names}, with the names of the pods after the upgrade, by ordinal. */ -}}
+{{- /* These three take {root, role, pods, names}, with the names of the pods after the upgrade, by ordinal. */ -}}
 {{- define "m3ring.checkRemovals" -}}
 {{- range $name, $pod := .pods }}
   {{- if and $pod.ready (not (has $name $.names)) }}
     {{- fail (printf "this upgrade would remove %s, which is ready and so still in the placement: run m3ring placement remove first, and wait until the pod is unready. cluster.upgradeChecks=false skips this check" $name) }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "m3ring.checkCertificates" -}}
+{{- if and (include "m3ring.createsCertificate" .root) (not (.root.Values.tls).allowPlaintext) }}
+  {{- range $name, $pod := .pods }}
+    {{- if and $pod.ready $pod.hasPeers (not $pod.hasCreatedCertificate) }}
+      {{- fail (printf "this upgrade would require TLS between nodes, and %s lacks the chart's certificate: set tls.allowPlaintext=true, and remove that with another upgrade once all pods have restarted. cluster.upgradeChecks=false skips this check" $name) }}
+    {{- end }}
   {{- end }}
 {{- end }}
 {{- end }}

@@ -1,4 +1,5 @@
-{{- if (.Values.networkPolicy).enabled }}
+{{- $enabled := (.Values.networkPolicy).enabled }}
+{{- if ternary (.Values.cluster).enabled $enabled (eq (toString $enabled) "auto") }}
 {{- $policy := .Values.networkPolicy }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

@@ -36,6 +36,7 @@ pub(super) fn admin(
         topic,
         dry_run,
         force,
+        is_first_setup: false,
         body: std::mem::take(&mut request.body),
     }
 }

@@ -1,12 +1,13 @@
 //! Authorization of a request by its headers alone, before its body is read.
 
-use super::lookup::{self, Target};
+use super::exposure::own_permissions;
+use super::lookup;
 use super::table::{Kind, about};
 use super::{Api, Listener, write_format};
 use crate::api::{ApiError, ErrorKind};
 use crate::message::{Method, Request, Response};
 use crate::reply::ReplyFormat;
-use m3_metric::Permission;
+use m3_metric::{Permission, User};
 
 /// The access rule of an endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,11 +22,7 @@ impl Admission {
     #[must_use]
     pub fn wanted(listener: Listener, request: &Request) -> Option<Self> {
         let found = lookup::find(listener, &request.path, request.method);
-        found.ok().map(|(kind, target)| Self::of(kind, &target))
-    }
-
-    pub(super) const fn of(kind: Kind, target: &Target<'_>) -> Self {
-        Self { permission: target.permission, kind }
+        found.ok().map(|(kind, target)| Self { permission: target.permission, kind })
     }
 
     /// Whether the endpoint needs no authentication.
@@ -56,31 +53,14 @@ impl Admission {
         request.headers.push("authorization", credentials.as_bytes());
     }
 
-    /// Authorizes the request's user.
-    ///
-    /// # Errors
-    /// The user lacks the permission, or the response would reveal data of other tenants.
-    pub fn check(self, request: &Request) -> Result<(), ApiError> {
-        let (Some(permission), Some(user)) = (self.permission, &request.user) else {
-            return Ok(());
-        };
-
-        let reject = |words: String| Err(ApiError::new(ErrorKind::Forbidden, words));
-        if !user.permissions.have(permission) {
-            let name = &user.name;
-            let permissions = user.permissions;
-            return reject(format!(
-                "this needs the permission \"{permission}\", and {name} has: {permissions}. An \
-                 administrator can change that in the file of --web.config.file"
-            ));
-        }
-
+    /// Rejects a user with a tenant restriction if the response would reveal other tenants' data.
+    pub(super) fn check_tenant(self, user: &User) -> Result<(), ApiError> {
         if user.is_tenant_restricted() && !about(self.kind).allows_tenants {
             let name =
                 if user.tenant.is_operator() { "a request with X-Scope-OrgID" } else { &user.name };
-            return reject(format!(
+            return Err(forbidden(format!(
                 "this endpoint covers the data of all tenants, and {name} is restricted to one"
-            ));
+            )));
         }
 
         Ok(())
@@ -101,7 +81,34 @@ pub(super) fn has_password(request: &Request) -> bool {
     scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case("basic"))
 }
 
+fn forbidden(words: String) -> ApiError {
+    ApiError::new(ErrorKind::Forbidden, words)
+}
+
 impl Api {
+    /// Authorizes a request, once its user is known.
+    ///
+    /// # Errors
+    /// The client lacks the permission, or the response would reveal data of other tenants.
+    pub fn authorize(&self, listener: Listener, request: &Request) -> Result<(), ApiError> {
+        let Some(wanted) = Admission::wanted(listener, request) else { return Ok(()) };
+        let Some(permission) = wanted.permission else { return Ok(()) };
+        let Some(permissions) = own_permissions(request) else {
+            return self.settings.exposure.check(permission, wanted.kind, request);
+        };
+
+        // A local client has all permissions.
+        let Some(user) = &request.user else { return Ok(()) };
+        if !permissions.have(permission) {
+            return Err(forbidden(format!(
+                "this needs the permission \"{permission}\", and {} has: {permissions}. An \
+                 administrator can change that in the file of --web.config.file",
+                user.name
+            )));
+        }
+        wanted.check_tenant(user)
+    }
+
     /// The response to a request that is rejected before its body is read, in its route's format.
     #[must_use]
     pub fn reject(listener: Listener, request: &Request, error: ApiError) -> Response {

@@ -1,13 +1,16 @@
-//! Keeps web pages of other origins from changing anything (cross-site request forgery).
+//! Keeps web pages of other origins from changing anything (cross-site request forgery), and says
+//! which of them may read.
 //!
 //! A browser sends requests for any page, also to a loopback address and with saved passwords. It
 //! says where they are from in `Sec-Fetch-Site`, though only to HTTPS and loopback URLs, and in
 //! `Origin`, though not for every GET. No page can set either header. Other clients send neither.
 
 use super::admission::has_password;
-use super::{Admission, Listener};
+use super::{Admission, Listener, local};
 use crate::api::{ApiError, ErrorKind};
 use crate::message::{Method, Request};
+use crate::server::Cors;
+use m3_metric::go_regex::{Anchor, Budget, Captures, Regex, RegexError};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
@@ -52,17 +55,51 @@ fn normalize(text: &str) -> Option<String> {
     (!host.is_empty() && host.chars().all(is_of_host)).then(|| format!("{scheme}://{host}"))
 }
 
-/// The check of one listener.
+/// The value of `http.corsOrigin`: the origins whose pages may read.
+#[derive(Debug, Default)]
+pub struct CorsOrigins(Option<Regex>);
+
+impl CorsOrigins {
+    /// The pattern for which responses name no origin, but `*`.
+    pub const ANY: &str = ".*";
+
+    pub fn parse(pattern: &str) -> Result<Self, RegexError> {
+        let compile = || Regex::new(pattern, Anchor::Whole, Captures::Drop);
+        (pattern != Self::ANY).then(compile).transpose().map(Self)
+    }
+}
+
+/// The checks of one listener.
 #[derive(Debug)]
 pub struct OriginCheck {
     allowed: AllowedOrigins,
+    readers: CorsOrigins,
     listen: SocketAddr,
 }
 
 impl OriginCheck {
     #[must_use]
-    pub const fn new(allowed: AllowedOrigins, listen: SocketAddr) -> Self {
-        Self { allowed, listen }
+    pub const fn new(allowed: AllowedOrigins, readers: CorsOrigins, listen: SocketAddr) -> Self {
+        Self { allowed, readers, listen }
+    }
+
+    /// The pages that may read the response to `request`.
+    #[must_use]
+    pub fn cors(&self, request: &Request) -> Cors {
+        let Some(pattern) = &self.readers.0 else { return Cors::AnyOrigin };
+        let may_read = |origin: &&str| pattern.is_match(origin, &Budget::default()) == Ok(true);
+        let origin = request.headers.get("origin").filter(may_read);
+        origin.map_or(Cors::SameOrigin, |origin| Cors::Origin(origin.to_owned()))
+    }
+
+    /// Whether a request comes directly from this machine, and not for a page of another origin.
+    /// Such a page could otherwise read what only administrators may, such as a debug dump.
+    #[must_use]
+    pub fn is_local(&self, request: &Request) -> bool {
+        let is_trusted =
+            |origin| !self.is_foreign(request, origin) || self.allowed.contains(origin);
+        local::is_direct(request)
+            && request.headers.get("origin").is_none_or(|origin| is_trusted(Some(origin)))
     }
 
     /// Checks a request after its authentication.

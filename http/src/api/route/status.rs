@@ -4,6 +4,7 @@ use super::table::StatusEndpoint;
 use super::{ADMIN_BODY_BYTES_MAX, Api, calls};
 use crate::api::options::{LimitParam, TIMEOUT_MAX, is_set};
 use crate::api::scrape::ScrapeCall;
+use crate::api::source::owner_of;
 use crate::api::{
     ApiError, BucketCall, Call, QueriesCall, RelabelCall, Reply, RetentionCall, StatusCall,
     UsageCall, duration, narrowing,
@@ -11,7 +12,8 @@ use crate::api::{
 use crate::message::{Method, Request};
 use m3_formats::time::parse_exact;
 use m3_metric::quote::quote;
-use m3_metric::{Span, Timestamp};
+use m3_metric::{Permission, Span, Timestamp};
+use serde_json::json;
 use std::time::Duration;
 
 /// Entries of each list of `status/tsdb`, as in Prometheus.
@@ -130,15 +132,50 @@ impl Api {
 
         // Scrape targets are information for the node's administrator, so a caller who may see only
         // some series gets an empty list.
-        let is_restricted = self.caller(request).restriction.is_some()
-            || request.user.as_ref().is_some_and(|user| user.is_tenant_restricted())
-            || request.headers.filled("m3-restrict-by-tags-json").is_some()
-            || !narrowing::matchers(request)?.is_empty();
+        let is_restricted = has_restricted_user(request) || self.is_narrowed(request)?;
         Ok(if is_restricted {
             Call::Immediate(Reply::Data(empty.to_owned()))
         } else {
             Call::Scrape(call)
         })
+    }
+
+    /// Whether the configuration, a header or a parameter restricts a request to some series.
+    fn is_narrowed(&self, request: &Request) -> Result<bool, ApiError> {
+        Ok(self.settings.caller.restriction.is_some()
+            || request.headers.filled("m3-restrict-by-tags-json").is_some()
+            || !narrowing::matchers(request)?.is_empty())
+    }
+
+    fn queries(&self, endpoint: StatusEndpoint, request: &mut Request) -> Result<Call, ApiError> {
+        self.read_form(request)?;
+        // A proxy that restricts its clients in this way may send all their queries as one user's.
+        if self.is_narrowed(request)? {
+            return Err(ApiError::covers_all_series());
+        }
+
+        let call = match endpoint {
+            StatusEndpoint::ActiveQueries => QueriesCall::Active,
+            StatusEndpoint::TopQueries => top_queries(request)?,
+            _ => QueriesCall::Cancel(query_id(request)?),
+        };
+        let sees_all =
+            self.settings.exposure.permissions_of(request).admin && !has_restricted_user(request);
+        Ok(Call::Queries { call, owner: (!sees_all).then(|| owner_of(request)) })
+    }
+
+    /// Tells a client who it is for the node.
+    fn user(&self, request: &Request) -> Call {
+        let had = self.settings.exposure.permissions_of(request);
+        let all = [Permission::Read, Permission::Write, Permission::Rules, Permission::Admin];
+        let permissions = all.into_iter().filter(|one| had.have(*one)).map(|one| one.to_string());
+        let user = json!({
+            "name": request.user.as_ref().map(|user| &user.name),
+            "permissions": Vec::from_iter(permissions),
+            "restricted": has_restricted_user(request),
+            "local": request.is_local,
+        });
+        Call::Immediate(Reply::Data(user.to_string()))
     }
 
     /// Parses the parameters of a status endpoint.
@@ -212,15 +249,8 @@ impl Api {
             StatusEndpoint::Replay => data("{\"min\":0,\"max\":0,\"current\":0}"),
             StatusEndpoint::ActiveQueries
             | StatusEndpoint::TopQueries
-            | StatusEndpoint::CancelQuery => {
-                let caller = self.query_options(request, None, LimitParam::Fetch)?.caller;
-                let call = match endpoint {
-                    StatusEndpoint::ActiveQueries => QueriesCall::Active,
-                    StatusEndpoint::TopQueries => top_queries(request)?,
-                    _ => QueriesCall::Cancel(query_id(request)?),
-                };
-                Ok(Call::Queries { call, caller })
-            }
+            | StatusEndpoint::CancelQuery => self.queries(endpoint, request),
+            StatusEndpoint::User => Ok(self.user(request)),
             StatusEndpoint::MetricUsage | StatusEndpoint::ResetMetricUsage => {
                 let options = self.query_options(request, None, LimitParam::Truncate)?;
                 let is_reset = endpoint == StatusEndpoint::ResetMetricUsage;
@@ -240,6 +270,10 @@ impl Api {
             | StatusEndpoint::ScrapePools => self.scrape(endpoint, request),
         }
     }
+}
+
+fn has_restricted_user(request: &Request) -> bool {
+    request.user.as_ref().is_some_and(|user| user.is_tenant_restricted())
 }
 
 /// How many entries each list of `status/tsdb` has: Prometheus' `limit`, `VictoriaMetrics`' `topN`.

@@ -110,6 +110,7 @@ pub(super) enum StatusEndpoint {
     Flags,
     Config,
     Features,
+    User,
     Series,
     Blocks,
     Replay,
@@ -276,6 +277,7 @@ pub(super) static TABLE: &[Entry] = &[
     status("/api/v1/status/import", GET, WRITE, StatusEndpoint::Import),
     status("/api/v1/status/flags", GET, READ, StatusEndpoint::Flags),
     status("/api/v1/status/config", GET, READ, StatusEndpoint::Config),
+    status("/api/v1/status/user", GET, READ, StatusEndpoint::User),
     status("/api/v1/status/tsdb", GET, READ, StatusEndpoint::Series),
     status("/api/v1/status/tsdb/blocks", GET, READ, StatusEndpoint::Blocks),
     status("/api/v1/status/walreplay", GET, READ, StatusEndpoint::Replay),
@@ -617,14 +619,17 @@ fn about_status(endpoint: StatusEndpoint) -> Description {
             all_tenants("status", "Shows the configuration, without secrets.", &[])
         }
         StatusEndpoint::Features => per_tenant("status", "Lists the supported features.", &[]),
+        StatusEndpoint::User => {
+            per_tenant("status", "Shows the client's user and permissions.", &[])
+        }
         StatusEndpoint::Series => {
             per_tenant("status", "Shows cardinality statistics.", &[ENTRIES, MATCH])
         }
         StatusEndpoint::Blocks => all_tenants("status", "Lists the blocks on disk.", &[]),
         StatusEndpoint::Replay => per_tenant("status", "Shows the commit log replay status.", &[]),
-        StatusEndpoint::ActiveQueries => all_tenants("queries", "Lists running queries.", &[]),
+        StatusEndpoint::ActiveQueries => per_tenant("queries", "Lists running queries.", &[]),
         StatusEndpoint::TopQueries => {
-            all_tenants("queries", "Lists the most expensive queries.", &[])
+            per_tenant("queries", "Lists the most expensive queries.", &[])
         }
         StatusEndpoint::CancelQuery => all_tenants("queries", "Cancels a query.", &[ID]),
         StatusEndpoint::MetricUsage => {

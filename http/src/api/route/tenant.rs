@@ -4,11 +4,12 @@
 //! applies. Invariant: it only ever adds to a user's restriction.
 
 use super::table::{Kind, about};
-use super::{Admission, Listener};
+use super::{Admission, Api, Listener};
 use crate::api::{ApiError, ErrorKind};
 use crate::message::Request;
+use m3_metric::caller::ANONYMOUS;
 use m3_metric::quote::quote;
-use m3_metric::{Permission, Permissions, TenantScope, User};
+use m3_metric::{Permission, TenantScope, User};
 use std::sync::Arc;
 
 pub const TENANT_HEADER: &str = "X-Scope-OrgID";
@@ -17,54 +18,88 @@ const NAME_BYTES_MAX: usize = 150;
 const NAME_SYMBOLS: &str = "!-_.*'()";
 /// The tenants of one read.
 const NAMES_MAX: usize = 100;
+/// What Mimir and Cortex call the tenant of a request that has none.
+const NO_TENANT: [&str; 3] = ["", ANONYMOUS, "fake"];
+/// `Retry-After` seconds for a write that waits for the operator to configure tenants.
+const UNCONFIGURED_RETRY_S: u32 = 5;
 
-/// Sets the tenants of the request's user. They are values of `label`.
-///
-/// # Errors
-/// The header is invalid, or names a tenant that the user may not act for.
-pub fn identify_tenants(
-    listener: Listener,
-    request: &mut Request,
-    label: &str,
-    uses_header: bool,
-) -> Result<(), ApiError> {
-    let wanted = Admission::wanted(listener, request);
-    let Some(admission) = wanted.filter(|admission| !admission.is_open()) else { return Ok(()) };
-    let named = if uses_header { names_in_header(request)? } else { None };
-    let labels = request.user.iter().flat_map(|user| user.tenant.pairs());
-    let own = labels.filter(|(name, _)| name == label).map(|(_, value)| value).next();
+impl Api {
+    /// Sets the tenants of the request's user. They are values of `label`.
+    ///
+    /// # Errors
+    /// The header is invalid, or names a tenant that the user may not act for.
+    pub fn identify_tenants(
+        &self,
+        listener: Listener,
+        request: &mut Request,
+        label: &str,
+        uses_header: bool,
+    ) -> Result<(), ApiError> {
+        let wanted = Admission::wanted(listener, request);
+        let Some(admission) = wanted.filter(|admission| !admission.is_open()) else {
+            return Ok(());
+        };
+        let named = if uses_header { names_in_header(request)? } else { None };
+        let labels = request.user.iter().flat_map(|user| user.tenant.pairs());
+        let own = labels.filter(|(name, _)| name == label).map(|(_, value)| value).next();
 
-    let names = match (own, named) {
-        (None, None) => return Ok(()),
-        (None, Some(named)) => named,
-        (Some(own), named) if named.iter().flatten().all(|name| name == own) => vec![own.clone()],
-        (Some(own), _) => {
-            let words = format!(
-                "{TENANT_HEADER} names another tenant, and the user is restricted to {}: send that \
-                 name, or leave the header out",
-                quote(own)
-            );
-            return Err(ApiError::new(ErrorKind::Forbidden, words));
+        let names = match (own, named) {
+            (None, None) => return Ok(()),
+            (None, Some(named)) => named,
+            (Some(own), named) if named.iter().flatten().all(|name| name == own) => {
+                vec![own.clone()]
+            }
+            (Some(own), _) => {
+                let words = format!(
+                    "{TENANT_HEADER} names another tenant, and the user is restricted to {}: send that \
+                     name, or leave the header out",
+                    quote(own)
+                );
+                return Err(ApiError::new(ErrorKind::Forbidden, words));
+            }
+        };
+
+        // Series and rule groups get the label, and so belong to one tenant.
+        let sets_label = about(admission.kind).is_write || matches!(admission.kind, Kind::Ruler(_));
+        if names.len() > 1 && (sets_label || admission.permission != Some(Permission::Read)) {
+            let words = format!("{TENANT_HEADER} names several tenants, which only queries may do");
+            return Err(ApiError::bad_data(words));
         }
+
+        let permissions = Some(self.settings.exposure.permissions_of(request));
+        let without_login = || User { name: names.join("|"), permissions, ..User::nobody() };
+        let mut user = request.user.as_deref().cloned().unwrap_or_else(without_login);
+        if sets_label && own.is_none() {
+            user.tenant.set(label, &names[0]);
+        }
+
+        user.tenants = Some(TenantScope { label: label.to_owned(), names });
+        admission.check_tenant(&user)?;
+        request.user = Some(Arc::new(user));
+        Ok(())
+    }
+}
+
+/// On a node without tenants, rejects a request that names one. It would otherwise read and
+/// overwrite the series of the others.
+pub fn reject_tenant(listener: Listener, request: &Request) -> Result<(), ApiError> {
+    let names_tenant = |(name, value): (&str, &str)| {
+        name.eq_ignore_ascii_case(TENANT_HEADER) && !NO_TENANT.contains(&value)
     };
-
-    // Series and rule groups get the label, and so belong to one tenant.
-    let sets_label = about(admission.kind).is_write || matches!(admission.kind, Kind::Ruler(_));
-    if names.len() > 1 && (sets_label || admission.permission != Some(Permission::Read)) {
-        let words = format!("{TENANT_HEADER} names several tenants, which only queries may do");
-        return Err(ApiError::bad_data(words));
+    if !request.headers.iter().any(names_tenant) {
+        return Ok(());
     }
 
-    let without_login =
-        || User { name: names.join("|"), permissions: Permissions::ALL, ..User::nobody() };
-    let mut user = request.user.as_deref().cloned().unwrap_or_else(without_login);
-    if sets_label && own.is_none() {
-        user.tenant.set(label, &names[0]);
+    let words = format!(
+        "{TENANT_HEADER} names a tenant, but this node keeps no tenants apart: set tenants.label, \
+         or set tenants.header to false to ignore the header"
+    );
+    match Admission::wanted(listener, request).and_then(|wanted| wanted.permission) {
+        None => Ok(()),
+        // A sender would drop its samples after a 400.
+        Some(Permission::Write) => Err(ApiError::unavailable(words, UNCONFIGURED_RETRY_S)),
+        Some(_) => Err(ApiError::bad_data(words)),
     }
-
-    user.tenants = Some(TenantScope { label: label.to_owned(), names });
-    request.user = Some(Arc::new(user));
-    admission.check(request)
 }
 
 /// The names in the header, sorted and distinct.

@@ -561,6 +561,7 @@ fn route_as(
     path: &str,
 ) -> Routed {
     let labels = labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+    let permissions = Some(permissions);
     let user =
         User { name: "anna".to_owned(), permissions, tenant: labels.collect(), tenants: None };
     let (method, path) = path.split_once(' ').unwrap();
@@ -568,7 +569,10 @@ fn route_as(
     let mut request = Request { method, user: Some(Arc::new(user)), ..Request::default() };
     crate::wire::target::split(path, &mut request.path, &mut request.query).unwrap();
     headers.iter().for_each(|(name, value)| request.headers.push(name, value.as_bytes()));
-    Api::new(ApiSettings::default()).route(Listener::Api, &mut request, NOW)
+    let api = Api::new(ApiSettings::default());
+    let authorized = api.authorize(Listener::Api, &request);
+    let routed = api.route(Listener::Api, &mut request, NOW);
+    Routed { call: authorized.and(routed.call), ..routed }
 }
 
 #[test]
@@ -619,7 +623,8 @@ fn a_page_of_another_site_cannot_use_the_password_of_a_browser() {
         let mut request = Request { method, user, path: path.to_owned(), ..Request::default() };
         request.headers.push("Sec-Fetch-Site", site.as_bytes());
         request.headers.push("Authorization", proof.as_bytes());
-        let origins = OriginCheck::new(Default::default(), ([0; 4], 7201).into());
+        let origins =
+            OriginCheck::new(Default::default(), Default::default(), ([0; 4], 7201).into());
         origins.check(Listener::Api, &request).map_err(|error| error.kind.status())
     };
 

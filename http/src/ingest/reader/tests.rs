@@ -249,7 +249,7 @@ fn series_of_a_tenant_are_looked_up_by_the_labels_sent() {
     let of = |team: &str, format| {
         let user = Arc::new(User {
             name: "u".to_owned(),
-            permissions: Permissions::ALL,
+            permissions: Some(Permissions::ALL),
             tenant: m3_metric::Tenant::from_iter([("team", team)]),
             tenants: None,
         });

@@ -7,12 +7,13 @@ use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::Rc;
 
-use rustix::net::SendFlags;
+use rustix::io::Errno;
+use rustix::net::{RecvFlags, SendFlags};
 use socket2::SockRef;
 
 use super::{AbortHandle, TcpStream};
-use crate::net::tls::Connector;
 use crate::net::tls::session::Session;
+use crate::net::tls::{Connector, FIRST_BYTE};
 use crate::task;
 
 /// Whether a task waits for bytes, until this is dropped.
@@ -42,6 +43,27 @@ impl TcpStream {
             return Ok(());
         }
         tls.handshake(self, host).await
+    }
+
+    /// Waits for the peer's next byte, and returns whether it begins a TLS handshake. It stays unread.
+    pub async fn begins_tls(&self) -> io::Result<bool> {
+        #[cfg(debug_assertions)]
+        if crate::sim::current().is_some() {
+            return Ok(false);
+        }
+
+        let mut first = [0];
+        loop {
+            match rustix::net::recv(
+                &*self.socket(),
+                &mut first,
+                RecvFlags::PEEK | RecvFlags::DONTWAIT,
+            ) {
+                Ok(_) => return Ok(first == [FIRST_BYTE]),
+                Err(Errno::AGAIN | Errno::INTR) => self.readable().await?,
+                Err(error) => return Err(error.into()),
+            }
+        }
     }
 
     pub(in crate::net) fn socket(&self) -> SockRef<'_> {

@@ -590,7 +590,10 @@ impl Plan {
     pub(super) fn settings(&self, host: HostId, rng: &mut Rng) -> Settings {
         let args = ["-f", "node.yml", "--data-dir", "/data", "--cores", "0"].map(str::to_owned);
         let loaded = m3ring::cli::load_config(args, |_| None, |_| Ok(self.file(host)));
-        let config = loaded.expect("the configuration loads");
+        let mut config = loaded.expect("the configuration loads");
+        // The simulated clients and nodes have no credentials.
+        config.exposure.has_admin_api = true;
+        config.allows_plaintext_peers = true;
         let mut settings = Settings::from_config(&config).expect("the configuration is good");
 
         // All simulated nodes run on one thread, and so share these limits of file descriptors.
