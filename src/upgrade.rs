@@ -14,10 +14,14 @@ use std::path::{Path, PathBuf};
 const MARKER: &str = ".safe-defaults";
 
 #[derive(Debug, thiserror::Error)]
-#[error("{} is from a release that by default {change}", .dir.display())]
+#[error(
+    "{} is from a release that by default {}",
+    .dir.display(),
+    Vec::from_iter(.changes.iter().map(ToString::to_string)).join(". It also ")
+)]
 pub(crate) struct UpgradeError {
     dir: PathBuf,
-    change: ChangedDefault,
+    changes: Vec<ChangedDefault>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -37,40 +41,44 @@ enum ChangedDefault {
     Carbon,
     #[error(
         "accepted writes, and with --config.file this one rejects them as Prometheus does. If \
-         something sends samples, add: --web.enable-remote-write-receiver \
-         --web.enable-otlp-receiver. Otherwise add: --no-web.enable-remote-write-receiver"
+         something sends samples, add: {0}. Otherwise add: {refusal}. Remote reloads need \
+         --web.enable-lifecycle",
+        refusal = .0.replace("--web.", "--no-web.")
     )]
-    Receivers,
+    Receivers(String),
 }
 
 /// Fails if the data directory is from an earlier release, and a changed default could cut off a
 /// sender.
 pub(crate) fn check(config: &Config) -> Result<(), UpgradeError> {
     let dir = &config.data_dir;
-    match changed_default(config) {
-        Some(change) if data_dir::has_node_data(dir) && !is_marked(dir) => {
-            Err(UpgradeError { dir: dir.clone(), change })
-        }
-        _ => Ok(()),
+    let changes = changed_defaults(config);
+    if changes.is_empty() || !data_dir::has_node_data(dir) || is_marked(dir) {
+        return Ok(());
     }
+    Err(UpgradeError { dir: dir.clone(), changes })
 }
 
-fn changed_default(config: &Config) -> Option<ChangedDefault> {
+fn changed_defaults(config: &Config) -> Vec<ChangedDefault> {
+    let mut changes = Vec::new();
+    let is_api_narrower = config.has_default_address(ListenerKind::API);
     let is_carbon_narrower = config.has_default_address(ListenerKind::Carbon)
         && config.carbon.listen.is_some_and(|addr| !addr.ip().is_unspecified());
-    // A local sender may still write, unless it logs in.
-    let may_have_senders = config.web_config_file.is_some()
-        || config.api_addresses().any(|addr| !addr.ip().is_loopback());
-
-    if config.has_default_address(ListenerKind::API) {
-        Some(ChangedDefault::Api(config.how_to_open_api()))
+    if is_api_narrower {
+        changes.push(ChangedDefault::Api(config.how_to_open_api()));
     } else if is_carbon_narrower {
-        Some(ChangedDefault::Carbon)
-    } else if may_have_senders && prometheus::omits_receivers(config) {
-        Some(ChangedDefault::Receivers)
-    } else {
-        None
+        changes.push(ChangedDefault::Carbon);
     }
+
+    // A local sender may still write, unless it logs in.
+    let may_have_senders = is_api_narrower
+        || config.web_config_file.is_some()
+        || config.api_addresses().any(|addr| !addr.ip().is_loopback());
+    let omitted = prometheus::omitted_receivers(config);
+    if may_have_senders && !omitted.is_empty() {
+        changes.push(ChangedDefault::Receivers(omitted.join(" ")));
+    }
+    changes
 }
 
 fn is_marked(dir: &Path) -> bool {

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 const DAY_NS: i64 = 86_400 * NS_PER_S;
 /// A node with older samples is in use, even if the new retention would hide none of them yet.
-const AGE_MAX_NS: i64 = DAY_NS;
+const AGE_MAX_NS: i64 = 10 * 60 * NS_PER_S;
 /// How long the replicas of a placement that was just created may take to serve a read.
 const READABLE_WITHIN: Duration = Duration::from_secs(10);
 const RETRY_AFTER: Duration = Duration::from_millis(200);

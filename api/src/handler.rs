@@ -251,6 +251,11 @@ impl Handler for HttpHandler {
     }
 
     fn cors(&self, request: &Request) -> Cors {
+        // Prometheus lets other origins read only its API, and not `/federate` or `/metrics`.
+        let exposure = self.calls.core.shared.settings.config.exposure;
+        if exposure.is_like_prometheus && !request.path.contains("/api/v1/") {
+            return Cors::SameOrigin;
+        }
         self.origins.cors(request)
     }
 

@@ -1,9 +1,8 @@
 //! The addresses on which a node listens.
 //!
 //! Invariant: an address that is given means what it says. Without one, the API and the port for
-//! other nodes are on loopback, and the other ports take the API's host.
+//! other nodes are on loopback, and the other ports take the API's hosts.
 
-use super::role::STORAGE_PORT;
 use super::{Config, ConfigError, values};
 use m3_http::api::Listener;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -11,6 +10,9 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 /// Replaces loopback as the API's default host. A container's image sets it, so that it also holds
 /// for a file that is mounted over the image's own.
 pub(super) const HOST_VARIABLE: &str = "M3RING_LISTEN_HOST";
+
+/// M3's default port for the HTTP API of a node that only stores.
+pub(super) const STORAGE_PORT: u16 = 9002;
 
 pub(super) const API_KEY: &str = "coordinator.listenAddress";
 const METRICS_KEY: &str = "coordinator.metrics.prometheus.listenAddress";
@@ -58,6 +60,20 @@ pub(super) const fn on_loopback(port: u16) -> SocketAddr {
     SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), port)
 }
 
+/// Gives the listener of this `kind` another address, with its own port on the host of `beside`,
+/// unless that is taken.
+fn listen_also_on(
+    all: &mut Vec<(ListenerKind, SocketAddr)>,
+    kind: ListenerKind,
+    mut beside: SocketAddr,
+) {
+    let Some((_, main)) = all.iter().find(|(own, _)| *own == kind) else { return };
+    beside.set_port(main.port());
+    if !all.iter().any(|(_, taken)| values::overlap(beside, *taken)) {
+        all.push((kind, beside));
+    }
+}
+
 impl Config {
     /// All listeners. The first of each kind has its main address. With `has_ipv6`, one that is on
     /// loopback by default is there for both address families, since `localhost` may mean either.
@@ -80,13 +96,18 @@ impl Config {
         let all = of_api.chain(others).filter_map(|(kind, addr)| Some((kind, addr?)));
         let mut all = Vec::from_iter(all);
 
-        let mains = all.chunk_by(|(one, _), (other, _)| one == other).map(|same| same[0]);
-        let in_ipv6: Vec<_> = mains
-            .filter(|(kind, addr)| self.has_default_address(*kind) && addr.ip().is_loopback())
-            .map(|(kind, addr)| (kind, SocketAddr::from((Ipv6Addr::LOCALHOST, addr.port()))))
-            .filter(|(_, addr)| has_ipv6 && !all.iter().any(|(_, of)| values::overlap(*addr, *of)))
-            .collect();
-        all.extend(in_ipv6);
+        let in_ipv6 = [ListenerKind::API, ListenerKind::Nodes];
+        for kind in in_ipv6.into_iter().filter(|kind| has_ipv6 && self.has_default_address(*kind)) {
+            listen_also_on(&mut all, kind, (Ipv6Addr::LOCALHOST, 0).into());
+        }
+
+        let of_api = all.iter().filter(|(kind, _)| *kind == ListenerKind::API);
+        let hosts = Vec::from_iter(of_api.map(|(_, addr)| *addr));
+        for kind in [Http(Listener::Metrics), ListenerKind::Carbon] {
+            for host in hosts.iter().filter(|_| self.has_default_address(kind)) {
+                listen_also_on(&mut all, kind, *host);
+            }
+        }
         all
     }
 
@@ -135,7 +156,9 @@ impl Config {
             }
         }
 
-        let api = self.http_listen;
+        // An address for all interfaces cannot be added later to one that it covers.
+        let widest = self.api_addresses().find(|addr| addr.ip().is_unspecified());
+        let api = widest.unwrap_or(self.http_listen);
         let beside_api = |default: SocketAddr| {
             let mut addr = api;
             addr.set_port(default.port());

@@ -9,7 +9,7 @@ pub(crate) mod remotes;
 #[cfg(test)]
 mod tests;
 
-pub use flags::{Flag, FlagError, UnfollowedFlag, flag_values, omits_receivers};
+pub use flags::{Flag, FlagError, UnfollowedFlag, flag_values, omitted_receivers};
 
 use crate::findings::{bad_value, push_once};
 use crate::sites::fields::Fields;

@@ -5,7 +5,7 @@
 //! Invariant: a standalone node does both, whatever sections its files have.
 
 use super::findings::bad_value;
-use super::listeners::{API_KEY, on_loopback};
+use super::listeners::{API_KEY, STORAGE_PORT, on_loopback};
 use super::structured::STORAGE_LISTEN;
 use super::values::read_address;
 use super::yaml::{Node, Tree};
@@ -22,8 +22,6 @@ pub(super) const WORDS: &[&str] = &[AUTO, ALL, STORAGE, COORDINATOR, AGGREGATOR]
 
 /// Where a coordinator without `db` finds its cluster.
 const CLUSTERS: &str = "coordinator.clusters";
-/// M3's default port of [`STORAGE_LISTEN`].
-pub(super) const STORAGE_PORT: u16 = 9002;
 /// The host ID of every coordinator. It is not a valid host name, so no coordinator is mistaken for
 /// a replica.
 const COORDINATOR_ID: &str = "(coordinator)";

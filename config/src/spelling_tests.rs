@@ -68,8 +68,9 @@ fn every_text_setting_is_read_as_written() {
         let expected = setting.expected();
         let is_text = expected == "a string" || expected.starts_with("a path");
         // Skips the settings that need a second setting or are label names. The sample files in
-        // `STRUCTURES` test those.
+        // `STRUCTURES` test those. Not every word is a regular expression.
         if !is_text
+            || setting.is_under(&["http.corsOrigin"])
             || setting.is_under(&["tenants.label", "tenants.file"])
             || setting.is_under(&["db.discovery.m3dbCluster.tls", "db.discovery.m3dbCluster.auth"])
         {

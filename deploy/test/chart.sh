@@ -326,8 +326,8 @@ END
   objects deploy/helm/m3ring -n monitoring --set cluster.enabled=true,coordinator.replicas=1,operator.prometheus=k8s >"$work/operator.json"
   all_true "$work/operator.json" <<'END'
 [kind("ConfigMap")[].data["m3dbnode.yml"] | values | select(contains("operator:")) | contains("- monitoring") and (contains("scrape_config_files") | not)] == [true]
-[pod("one-m3ring").spec.containers[0].volumeMounts[].mountPath | ltrimstr("/etc/prometheus/")][2:] == ["config", "certs", "rules/prometheus-k8s-rulefiles-" + ("0", "1", "2")]
-[pod("one-m3ring").spec.volumes[] | .secret.secretName, .projected.sources[]?.secret.name | values][:2] == ["prometheus-k8s", "prometheus-k8s-tls-assets-0"]
+[pod("one-m3ring").spec.containers[0].volumeMounts[].mountPath | ltrimstr("/etc/prometheus/")][3:] == ["config", "certs", "rules/prometheus-k8s-rulefiles-" + ("0", "1", "2")]
+[pod("one-m3ring").spec.volumes[] | .secret.secretName, .projected.sources[]?.secret.name | values][:3] == ["one-m3ring-web", "prometheus-k8s", "prometheus-k8s-tls-assets-0"]
 pod("one-m3ring").spec.automountServiceAccountToken and (pod("one-m3ring-coordinator") | tojson | contains("prometheus-k8s") | not)
 [kind("ClusterRole")[0].rules[].resources[]?] | index("nodes/metrics") and (index("secrets") | not)
 END
@@ -348,7 +348,7 @@ END
 }
 
 chart_mounts_limits() {
-  local release=(deploy/helm/m3ring --set 'tenants.label=team,cluster.enabled=true,coordinator.replicas=1,aggregator.replicas=2')
+  local release=(deploy/helm/m3ring --set 'tenants.label=team,cluster.enabled=true,coordinator.replicas=1,aggregator.replicas=2,tls.clusterSecretName=s')
   local others='del(.[].data["tenants.yml"])'
   diff <(sed -n '/^limits! {/,/^}/s/.*"\(.*\)",/\1/p' cluster/src/tenants.rs | sort) \
     <(jq -r '.definitions.tenantLimits.properties | del(.enforce) | keys[]' deploy/helm/m3ring/values.schema.json | sort) ||
@@ -434,7 +434,8 @@ chart_allows_what_starts() {
   local values
   for values in 'retentionSize="0%"' 'config.retentionSize="none"' 'config.retentionSize="0"' 'config.retention="0s"'; do
     objects deploy/helm/m3ring --set-json "cluster.enabled=true,$values" >"$work/allowed.json"
-    jq -r '.[].data["m3dbnode.yml"] | values' "$work/allowed.json" >"$work/m3dbnode.yml"
+    jq -r '.[].data["web.yml"] | values | @base64d' "$work/allowed.json" >"$work/web.yml"
+    jq -r '.[].data["m3dbnode.yml"] | values' "$work/allowed.json" | sed "s#/etc/m3ring-web#$work#" >"$work/m3dbnode.yml"
     "$program" --check-start -f "$work/m3dbnode.yml" --data-dir "$work/none" >/dev/null || fail "a node does not start with $values"
   done
 

@@ -200,23 +200,26 @@ same_responses() {
 
 # Each earlier version's data are in place and in use when the package is installed once more.
 upgrades_over_stored_data() {
-  local stored
+  local stored before
   for stored in tests/stored/*/; do
     inside systemctl stop m3ring
-    inside find $data -mindepth 1 -delete
+    inside sh -c "rm -rf $data/*"
     tar -I zstd --strip-components=1 --no-same-owner -xf "$stored/data.tar.zst" -C "$root$data"
     inside chown -R m3ring:m3ring $data
-    if ! grep -q '^coordinator:' "$root/etc/m3ring/m3ring.yml"; then
-      dpkg_inside -i /tmp/m3ring.deb
-      grep -q -e '--http.listen 0.0.0.0:7201' "$work/dpkg" || fail "an upgrade would cut senders off unnoticed: $(cat "$work/dpkg")"
-      echo 'coordinator: {listenAddress: 127.0.0.1:7201}' >>"$root/etc/m3ring/m3ring.yml"
-    fi
     inside systemctl start m3ring
     serves "on the data of $(basename "$stored")"
     dpkg_inside -i /tmp/m3ring.deb
     serves "on the data of $(basename "$stored"), after the upgrade"
     same_responses "$stored/answers.json" "upgraded over the data of $(basename "$stored")"
   done
+
+  # A directory of those versions lacks this file.
+  inside mv $data/.safe-defaults /tmp
+  before=$(main_process)
+  dpkg_inside -i /tmp/m3ring.deb
+  grep -q -e '--http.listen 0.0.0.0:7201' "$work/dpkg" || fail "the upgrade does not ask for an address: $(cat "$work/dpkg")"
+  [ "$(main_process)" = "$before" ] || fail "the upgrade has cut off the senders on other machines"
+  inside mv /tmp/.safe-defaults $data
 }
 
 # contents: a checksum of the data directory's names, owners and bytes.

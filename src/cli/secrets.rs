@@ -25,11 +25,16 @@ pub(super) fn cluster_certificate(invocation: &Invocation) -> Outcome {
     let certificate_file = dir.join("cluster.pem");
     let key_file = dir.join("cluster.key");
 
-    // Another certificate would cut the node off from its cluster. It is written last, so that a
-    // command that was interrupted can be repeated.
-    if helper::metadata(&certificate_file).is_ok() {
-        helper::metadata(&key_file)?;
-        eprintln!("m3ring: {} exists, and is kept", certificate_file.display());
+    // Another certificate or key would cut the node off from its cluster.
+    if [&certificate_file, &key_file].iter().any(|file| helper::metadata(file).is_ok()) {
+        for file in [&certificate_file, &key_file] {
+            helper::metadata(file).map_err(SecretError::HalfOfPair)?;
+        }
+        eprintln!(
+            "m3ring: {} exists, and is kept with the host names that it has. For other names, \
+             create a certificate in another directory",
+            certificate_file.display()
+        );
     } else {
         blocking::create_dir_all(&dir)?;
         helper::write_file(&key_file, key.as_bytes())?;

@@ -182,7 +182,7 @@ fn bash_completes_commands_flags_and_values() {
     let (_, script, _) = run(&TempDir::new("completion"), "completion bash");
     for (typed, expected) in [
         ("pla", "placement"),
-        ("-f a.yml cluster ''", "accept-loss found status"),
+        ("-f a.yml cluster ''", "accept-loss certificate found status"),
         ("cluster status --j", "--json"),
         ("--io.driver e", "epoll"),
         ("--log.level w", "warn"),

@@ -672,6 +672,7 @@ fn every_setting_is_documented_and_reads_what_it_prints() {
         for yaml in setting.names.iter().map(|name| nested(name, &setting.value(&defaults))) {
             let mut config = file(&yaml).unwrap();
             config.files.clear();
+            config.given_addresses.clear();
             if yaml.contains("ingester") {
                 // Any `ingester` section enables the Carbon listener, as in M3.
                 config.carbon.listen = None;

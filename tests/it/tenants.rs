@@ -102,8 +102,8 @@ fn the_header_names_one_tenant_for_writes_and_several_for_reads() {
 }
 
 #[test]
-fn without_the_settings_the_header_has_no_effect() {
-    let node = Node::start(&["--cores", "0"]);
+fn a_node_can_be_told_to_ignore_the_header() {
+    let node = Node::start(&["--cores", "0", "--tenants.header=false"]);
     push(&mut node.client().of_tenant("a"), "m", 0..2).expect(200);
     assert_eq!(count(&mut node.client().of_tenant("no tenant")), 2.0);
     assert_eq!(status(&mut node.client())["enabled"], false);

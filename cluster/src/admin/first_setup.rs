@@ -2,7 +2,8 @@
 //! administrators. It may create the first placement, aggregator tier and namespace, and change
 //! nothing that exists or has existed.
 
-use super::{AdminError, AdminRequest, AdminRoute, Call, Owners};
+use super::store::load_placement;
+use super::{AdminError, AdminRequest, AdminRoute, Call, Owners, Service};
 use crate::documents::Scope;
 
 /// Why a request is more than a first setup.
@@ -20,7 +21,7 @@ pub enum NotFirstSetup {
     NoTier,
     #[error("it would replace the retention in the node's configuration")]
     HasRetention,
-    #[error("there are samples older than a day, or than the new retention")]
+    #[error("there are samples older than ten minutes, or than the new retention")]
     HasHistory,
 }
 
@@ -66,8 +67,9 @@ pub(super) async fn check_new_cluster(call: Call<'_>) -> Result<(), AdminError> 
     if call.request.force {
         return Err(NotFirstSetup::Forced.into());
     }
-    match call.kv.get(&Owners::key(call.scope)).await? {
-        Some(_) => Err(NotFirstSetup::HadPlacement.into()),
-        None => Ok(()),
+    let had_placement = call.kv.get(&Owners::key(call.scope)).await?.is_some();
+    if had_placement && load_placement(call.kv, call.scope, Service::M3db).await?.is_none() {
+        return Err(NotFirstSetup::HadPlacement.into());
     }
+    Ok(())
 }

@@ -35,6 +35,16 @@ fn other_ports_follow_the_host_of_the_api() {
 }
 
 #[test]
+fn other_ports_follow_each_address_of_the_api() {
+    let with_second = |second| {
+        let file = format!("http: {{moreListenAddresses: '{second}'}}");
+        addresses(&["--http.listen", "127.0.0.1:1"], &file, &[], true)
+    };
+    assert_eq!(with_second("10.0.0.1:1"), "127.0.0.1:1 10.0.0.1:1 127.0.0.1:7203 10.0.0.1:7203");
+    assert_eq!(with_second("0.0.0.0:2"), "127.0.0.1:1 0.0.0.0:2 0.0.0.0:7203");
+}
+
+#[test]
 fn a_given_address_means_what_it_says() {
     let flags = ["--http.listen", "127.0.0.1:7201", "--metrics.listen", "0.0.0.0:7203"];
     let env = [("M3RING_LISTEN_HOST", "0.0.0.0")];

@@ -332,13 +332,19 @@ fn listen_address(text: &str) -> std::io::Result<String> {
     })
 }
 
-/// Whether a command line of Prometheus leaves its receivers off without saying so.
+/// The flags of the receivers that a command line of Prometheus leaves off without saying so.
 #[must_use]
-pub fn omits_receivers(config: &Config) -> bool {
+pub fn omitted_receivers(config: &Config) -> Vec<&'static str> {
     let Exposure { has_write_receiver, has_otlp_receiver, is_like_prometheus, .. } =
         config.exposure;
-    let is_named = [WRITE_RECEIVER, OTLP_RECEIVER].iter().any(|key| config.flag_keys.contains(key));
-    is_like_prometheus && !has_write_receiver && !has_otlp_receiver && !is_named
+    let receivers = [
+        (has_write_receiver, WRITE_RECEIVER, "--web.enable-remote-write-receiver"),
+        (has_otlp_receiver, OTLP_RECEIVER, "--web.enable-otlp-receiver"),
+    ];
+    let omitted = receivers
+        .into_iter()
+        .filter(|(is_on, key, _)| is_like_prometheus && !is_on && !config.flag_keys.contains(key));
+    omitted.map(|(.., flag)| flag).collect()
 }
 
 /// The current values of the Prometheus flags that the node supports, by their names without

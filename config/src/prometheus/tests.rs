@@ -163,7 +163,8 @@ fn load(flags: &str, file: &str) -> Result<Config, String> {
     for flag in flags.split_whitespace() {
         let (name, value) = flag.split_once('=').unwrap_or((flag, ""));
         match crate::SETTINGS.iter().find(|setting| setting.flag == name) {
-            Some(setting) => sources.flags.push((setting, value.to_owned())),
+            Some(setting) if flag.contains('=') => sources.flags.push((setting, value.to_owned())),
+            Some(setting) => sources.flags.push((setting, "true".to_owned())),
             None => {
                 Flag::named(&format!("--{name}")).expect(name).apply(value, &mut sources).unwrap()
             }

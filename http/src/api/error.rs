@@ -132,8 +132,8 @@ impl ApiError {
     /// The error of an endpoint that cannot show only the series which a request may see.
     pub fn covers_all_series() -> Self {
         Self::bad_data(
-            "this endpoint covers all series, but the request may see only some of them: \
-             M3-Restrict-By-Tags-JSON, extra_label, extra_filters or \
+            "this endpoint covers all series and cannot be restricted, but the request may see \
+             only some of them: M3-Restrict-By-Tags-JSON, extra_label, extra_filters or \
              coordinator.query.restrictTags restricts it",
         )
     }

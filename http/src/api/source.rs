@@ -55,8 +55,19 @@ pub(super) fn owner_of(request: &Request) -> String {
         }
         // A proxy on the node's machine has the same address as a local client.
         None if request.is_local => "local".to_owned(),
-        None => request.peer.map(|peer| peer.ip().to_canonical().to_string()).unwrap_or_default(),
+        None => {
+            let peer = request.peer.map(|peer| peer.ip().to_canonical().to_string());
+            [&peer.unwrap_or_default(), " ", client_of_proxy(request)].concat()
+        }
     }
+}
+
+/// The address that the nearest proxy has added. Those before it are up to the client.
+fn client_of_proxy(request: &Request) -> &str {
+    let all =
+        request.headers.iter().filter(|(name, _)| name.eq_ignore_ascii_case("x-forwarded-for"));
+    let last = all.last().and_then(|(_, addresses)| addresses.rsplit(',').next());
+    shorten(last.unwrap_or_default().trim())
 }
 
 fn shorten(text: &str) -> &str {

@@ -32,6 +32,8 @@ pub enum SecretError {
     Bcrypt(#[from] bcrypt::BcryptError),
     #[error("{0:?} is not a host name or an IP address; leave out ports and schemes")]
     Host(String),
+    #[error("{0}. Restore that file, or remove the other one of cluster.pem and cluster.key")]
+    HalfOfPair(std::io::Error),
     #[error("cannot create a certificate: {0}")]
     Certificate(#[from] rcgen::Error),
 }

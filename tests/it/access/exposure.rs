@@ -12,9 +12,8 @@ const DELETE: &str = "/api/v1/admin/tsdb/delete_series?match[]=kept";
 const CREATE: &str = "/api/v1/database/create";
 const PROXY: [(&str, &str); 1] = [("X-Forwarded-For", "192.0.2.1")];
 /// The administration that needs no permission, since it is M3's first setup.
-const FIRST_SETUP: [&str; 14] = [
+const FIRST_SETUP: [&str; 12] = [
     "GET /api/v1/namespace",
-    "GET /api/v1/placement",
     "GET /api/v1/services/m3aggregator/placement",
     "GET /api/v1/services/m3coordinator/placement",
     "GET /api/v1/services/m3db/namespace",
@@ -22,7 +21,6 @@ const FIRST_SETUP: [&str; 14] = [
     "POST /api/v1/database/create",
     "POST /api/v1/database/namespace/create",
     "POST /api/v1/namespace",
-    "POST /api/v1/placement/init",
     "POST /api/v1/services/m3aggregator/placement/init",
     "POST /api/v1/services/m3db/namespace",
     "POST /api/v1/services/m3db/namespace/ready",
@@ -154,6 +152,27 @@ fn a_flag_of_prometheus_opens_only_what_it_opens_there() {
     assert!(!otlp.iter().any(|route| write.contains(route)));
 }
 
+#[test]
+fn with_a_file_of_prometheus_other_origins_read_only_the_api() {
+    let dir = Arc::new(TempDir::new("exposure"));
+    fs::write(dir.path().join("prometheus.yml"), "{}").unwrap();
+    let node = Node::start_in(&dir, &["--cores", "0", "--config.file", "prometheus.yml"]);
+    let may_read = |path| node.client().get(path).header("access-control-allow-origin").is_some();
+    assert_eq!(["/api/v1/labels", "/federate", "/metrics"].map(may_read), [true, false, false]);
+}
+
+#[test]
+fn the_clients_of_a_proxy_see_only_their_own_queries() {
+    let node = Node::start(&["--cores", "0"]);
+    node.client().send("GET", "/api/v1/query?query=secret", &PROXY, b"").expect(200);
+    let sees = |forwarded| {
+        let headers = [("X-Forwarded-For", forwarded)];
+        let top = node.client().send("GET", "/api/v1/status/top_queries", &headers, b"");
+        top.expect(200).text().contains("secret")
+    };
+    assert_eq!(["192.0.2.1", "192.0.2.2", "192.0.2.1, 192.0.2.2"].map(sees), [true, false, false]);
+}
+
 fn create(client: &mut Client, name: &str, retention: &str) -> Response {
     let body =
         format!(r#"{{"type":"local","namespaceName":"{name}","retentionTime":"{retention}"}}"#);
@@ -184,7 +203,7 @@ fn a_remote_client_does_the_first_setup_and_no_more() {
 
 #[test]
 fn a_first_setup_cannot_cut_the_retention_of_a_node_in_use() {
-    for (age_ms, retention) in [(DAY_MS / 4, "1h"), (2 * DAY_MS, "240h"), (400 * DAY_MS, "12h")] {
+    for (age_ms, retention) in [(DAY_MS / 48, "1h"), (2 * DAY_MS, "240h"), (400 * DAY_MS, "12h")] {
         let node = Node::start(&["--cores", "0"]);
         let then = now_ms() - age_ms;
         node.client().write("kept", &[(then, 1.0)]).expect(200);
@@ -218,9 +237,15 @@ fn a_directory_of_an_earlier_release_needs_an_address() {
     for (flags, remedy) in [
         ("", "--http.listen 0.0.0.0:7201 --web.enable-admin-api"),
         (like_prometheus, "--web.enable-remote-write-receiver --web.enable-otlp-receiver"),
+        (
+            &*format!("{like_prometheus} --web.enable-otlp-receiver"),
+            "--no-web.enable-remote-write-receiver",
+        ),
     ] {
         assert_contains(&check(flags).unwrap_err(), &[remedy]);
         assert_eq!(check(&format!("{flags} {remedy}")), Ok(()));
     }
     assert_eq!(check("--http.listen 127.0.0.1:7201"), Ok(()));
+    let all_at_once = check("--config.file prometheus.yml").unwrap_err();
+    assert_contains(&all_at_once, &["--http.listen", "--web.enable-otlp-receiver"]);
 }

@@ -198,7 +198,8 @@ fn a_backup_with_objects_is_restored_without_the_bucket() {
     let is_private =
         |path: &Path| fs::metadata(path).unwrap().permissions().mode().is_multiple_of(8);
     assert!(blocks(&dir).iter().all(|(path, name)| !name.is_stub() && is_private(path)));
-    assert!(files(&dir.path().join("data")).iter().all(|at| at.is_dir() || at.ends_with("LOCK")));
+    let is_empty_mark = |at: &Path| at.ends_with("LOCK") || at.ends_with(".safe-defaults");
+    assert!(files(&dir.path().join("data")).iter().all(|at| at.is_dir() || is_empty_mark(at)));
     let data = dir.path().join("data");
     site.storage.run(&["inspect", "verify", "--data-dir", text(&data)]).good();
     let mut node = Node::start_in(&dir, &["--cores", "0"]);

@@ -123,6 +123,42 @@ fn a_port_for_nodes_beyond_loopback_needs_tls_or_consent() {
     assert_eq!(run("cluster certificate tls db1").stdout, line);
     assert_eq!(fs::read(&key).unwrap(), first);
     assert_eq!(fs::metadata(&key).unwrap().mode() & 0o007, 0, "others cannot read the key");
+
+    fs::remove_file(key.with_extension("pem")).unwrap();
+    assert!(!run("cluster certificate tls db1").status.success());
+    assert_eq!(fs::read(&key).unwrap(), first);
+}
+
+#[test]
+#[ignore = "system"]
+fn a_remote_client_sets_a_cluster_up_once() {
+    let Some(etcd) = Etcd::start("etcd") else { return };
+    let spec = NodeSpec::new("a", &etcd);
+    let node = spec.start();
+    let remotely = |method, path: &str, body: &str| {
+        let path = format!("/api/v1/services/m3db/{path}");
+        let send = || {
+            let proxy = [("X-Forwarded-For", "192.0.2.1")];
+            Some(node.client().send(method, &path, &proxy, body.as_bytes()))
+        };
+        until("the node has joined", PATIENCE, || send().filter(|one| one.status < 500)).status
+    };
+    let init = json!({ "numShards": 4, "replicationFactor": 1, "instances": [spec.instance()] });
+    let init = init.to_string();
+    let namespace = |name: &str| {
+        let retention = json!({ "retentionPeriodDuration": "48h", "blockSizeDuration": "2h" });
+        json!({ "name": name, "options": { "retentionOptions": retention } }).to_string()
+    };
+
+    assert_eq!(remotely("POST", "placement/init", &init), 200);
+    assert_eq!(remotely("POST", "namespace", &namespace("default")), 200);
+    assert_eq!(remotely("POST", "namespace", &namespace("second")), 403);
+    assert_eq!(remotely("DELETE", "placement", ""), 403);
+
+    // Its nodes still have their samples.
+    let forced = [("Force", "true")];
+    node.client().send("DELETE", "/api/v1/services/m3db/placement", &forced, b"").expect(200);
+    assert_eq!(remotely("POST", "placement/init", &init), 403);
 }
 
 #[test]

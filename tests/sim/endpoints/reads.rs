@@ -37,6 +37,7 @@ const BARE: &[&str] = &[
     "GET /api/v1/status/tenants",
     "GET /api/v1/status/top_queries",
     "GET /api/v1/status/tsdb/blocks",
+    "GET /api/v1/status/user",
     "GET /api/v1/status/walreplay",
     "GET /debug/digests",
     "GET /debug/log/level",

@@ -45,7 +45,7 @@ impl TcpStream {
         tls.handshake(self, host).await
     }
 
-    /// Waits for the peer's next byte, and returns whether it begins a TLS handshake. It stays unread.
+    /// Waits for the peer's next byte without reading it. Returns whether it begins TLS.
     pub async fn begins_tls(&self) -> io::Result<bool> {
         #[cfg(debug_assertions)]
         if crate::sim::current().is_some() {
