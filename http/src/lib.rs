@@ -13,6 +13,7 @@
 
 pub mod api;
 pub mod client;
+pub mod cors;
 pub mod gzip;
 pub mod ingest;
 pub mod message;

@@ -8,6 +8,7 @@
 //! [`ServerLimits`]. A connection of HTTP/1 serves one request at a time, so its responses leave in
 //! the order of the requests. A request that began before the shutdown gets its response.
 
+use crate::cors::Cors;
 use crate::message::{Request, Response, TransferGuard};
 use date::DateLine;
 use m3_io::budget::{Budget, Share};
@@ -25,7 +26,6 @@ use std::time::Duration;
 
 mod body;
 mod connection;
-mod cors;
 mod date;
 mod grpc;
 mod http2;
@@ -35,7 +35,6 @@ mod stats;
 mod stream;
 
 pub use body::BodyStream;
-pub use cors::Cors;
 pub use stats::{LATENCY_BOUNDS_US, RouteStats, ServerStats, StatsSnapshot};
 
 /// The limits of a server, all per core.

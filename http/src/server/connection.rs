@@ -3,7 +3,8 @@
 
 use super::receive::{REJECTED_BODY_BYTES_MAX, SMALL_BODY_BYTES, grow_head};
 use super::stream::{self, Chunks};
-use super::{BodyStream, Cors, Handler, ServerState, grpc, response};
+use super::{BodyStream, Handler, ServerState, grpc, response};
+use crate::cors::Cors;
 use crate::gzip;
 use crate::message::{Method, Request, Response};
 use crate::wire::WireError;

@@ -1,9 +1,9 @@
 //! Serializes responses, and builds those that the server sends without a handler.
 
-use super::Cors;
 use super::date::DateLine;
 use crate::api::route::write_format;
 use crate::api::{ApiError, NO_MEMORY_RETRY_S};
+use crate::cors::Cors;
 use crate::message::{Method, Request, Response};
 use crate::wire::WireError;
 use m3_io::budget::Budget;

@@ -8,8 +8,8 @@
 use super::admission::has_password;
 use super::{Admission, Listener, local};
 use crate::api::{ApiError, ErrorKind};
+use crate::cors::Cors;
 use crate::message::{Method, Request};
-use crate::server::Cors;
 use m3_metric::go_regex::{Anchor, Budget, Captures, Regex, RegexError};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};

@@ -17,7 +17,7 @@ const METHODS_AND_HEADERS: &[u8] = b"Access-Control-Allow-Headers: accept, conte
 
 impl Cors {
     /// Appends the headers to the head of a response.
-    pub(super) fn write(&self, out: &mut Vec<u8>) {
+    pub(crate) fn write(&self, out: &mut Vec<u8>) {
         if *self != Self::AnyOrigin {
             out.extend_from_slice(b"Vary: Origin\r\n");
         }
