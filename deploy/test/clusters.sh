@@ -294,6 +294,8 @@ chart_runs_a_cluster() {
   is_unready 3 >"$work/attempt" 2>&1 || fail "a pod is ready before it is added"
 
   fourth=$(grep -o 'm3ring placement add [^` ]*' docs/install.md | sed 's/.* //; s/m3ring-/one-&/g; s/NAMESPACE/shop/')
+  # The node reads the new name from its hosts file within seconds.
+  eventually m3ring_in $first placement add "$fourth" --dry-run -f /etc/m3dbnode/m3dbnode.yml
   m3ring_in $first placement add "$fourth" -f /etc/m3dbnode/m3dbnode.yml >"$work/add.log" 2>&1 || fail "placement add $fourth"
   eventually has_members $first "$three one-m3ring-3"
   eventually probe readiness 3
