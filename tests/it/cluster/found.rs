@@ -210,6 +210,8 @@ fn mistakes_are_explained_and_change_nothing() {
     fails(&a, "cluster found --shards 100000", 1, &["expected 1 to"]);
     fails(&a, "cluster found --endpoint db1", 64, &["HOST:PORT"]);
     a.configure("db: {listenAddress: '0.0.0.0:9000'}");
+    fails(&a, "cluster found", 64, &["m3ring cluster certificate"]);
+    a.configure("db: {listenAddress: '0.0.0.0:9000'}\npeers: {allowPlaintext: true}");
     fails(&a, "cluster found", 1, &["0.0.0.0:9000", "--endpoint HOST:9000"]);
     fails(&a, "cluster found --endpoint localhost:9000", 1, &["other machines cannot reach"]);
     a.configure("db: {discovery: {type: m3db_single_node}}");
