@@ -91,7 +91,7 @@ const asOperator = (binary: string): Check => ({
       const { page, open } = user
       const main = page.getByRole('main')
       await open('?view=tenants')
-      await hasText(main, '5 tenants by the label team: 1 at a limit, 1 near one')
+      await hasText(main, '5 tenants by the label team, which X-Scope-OrgID sets: 1 at a limit, 1 near one')
       await hasText(rowsOf(page, 'Tenants').first(), /shop\s*Active series\s*100 %\s*7/)
       await hasText(rowsOf(page, 'Tenants'), /trial\s*not enforced/)
       await looksRight(user, world, 'tenants')
